@@ -1,5 +1,5 @@
-// The types of the routes below /skep/stacks: crates/pure/model/src/overview/stacks.rs, stack/plan.rs beside it, and
-// crates/pure/api/src/stack.rs.
+// The types of the routes below /skep/stacks: crates/pure/model/src/monitoring/overview/stacks.rs,
+// crates/pure/model/src/deploys/stack/plan.rs and crates/pure/api/src/stack.rs.
 
 interface StackRow extends Record<"Revision" | "Services" | "Running" | "Desired", number> {
   id: string;

@@ -1,4 +1,5 @@
-// Types that all modules share. The rows are those of crates/pure/model/src/overview.rs, each with its key as `id`.
+// Types that all modules share. The rows are those of crates/pure/model/src/monitoring/overview.rs, each with its key
+// as `id`.
 
 /** An object of Docker's API. */
 type Json = ReturnType<typeof JSON.parse>;

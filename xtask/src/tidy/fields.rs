@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// Files with request types that are used without a conversion, and the ends of those types' names.
 const REQUESTS: [(&str, &[&str]); 4] = [
-    ("crates/pure/model/src/container.rs", &[""]),
+    ("crates/pure/model/src/containers/container.rs", &[""]),
     ("crates/pure/api/src/container.rs", &["ExecCreate", "ExecStart"]),
     ("crates/pure/api/src/swarm.rs", &["Request"]),
     ("crates/pure/api/src/volume.rs", &["Request"]),

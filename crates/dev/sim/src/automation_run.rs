@@ -6,13 +6,13 @@ mod tests;
 
 use std::time::Duration;
 
-use skep_model::automation::scale::Scale;
-use skep_model::automation::{AutomationRecord, cron};
-use skep_model::node::Availability;
-use skep_model::proxy::HTTP_LABEL;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::task::Resources;
-use skep_model::validate::UPDATE_DEADLINE_LABEL;
+use skep_model::deploys::automation::scale::Scale;
+use skep_model::deploys::automation::{AutomationRecord, cron};
+use skep_model::deploys::validate::UPDATE_DEADLINE_LABEL;
+use skep_model::nodes::node::Availability;
+use skep_model::routing::proxy::HTTP_LABEL;
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::task::Resources;
 use skep_store::View;
 
 use crate::HostId;

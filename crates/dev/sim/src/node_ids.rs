@@ -1,7 +1,7 @@
 //! Node ids in the simulation. A host gets a new id each time it joins, and the id shows which host it belongs to.
 
 use skep_control::membership::admit;
-use skep_model::node::{Availability, Node, NodeState, NodeStatus, Role};
+use skep_model::nodes::node::{Availability, Node, NodeState, NodeStatus, Role};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, View};
 

@@ -7,11 +7,11 @@ mod tests;
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::node::Availability;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::volume::Volume;
-use skep_model::volume::replication::labels::{COPIES_LABEL, MIN_COPIES_LABEL, SIZE_LABEL};
-use skep_model::volume::replication::{Pair, PairPhase};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::replication::labels::{COPIES_LABEL, MIN_COPIES_LABEL, SIZE_LABEL};
+use skep_model::data::volume::replication::{Pair, PairPhase};
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::{Mode, ServiceSpec};
 
 use crate::HostId;
 use crate::dice::Dice;

@@ -35,9 +35,9 @@ use std::time::Duration;
 
 use skep_access::Selection;
 use skep_control::large_swarm::MAX_SMALL;
-use skep_model::node::{Availability, Role};
-use skep_model::service::{EndpointSpec, Mode, PortConfig, UpdateConfig};
-use skep_model::validate::STOP_AFTER_LABEL;
+use skep_model::deploys::validate::STOP_AFTER_LABEL;
+use skep_model::nodes::node::{Availability, Role};
+use skep_model::services::service::{EndpointSpec, Mode, PortConfig, UpdateConfig};
 
 use crate::HostId;
 use crate::log::{Crash, Disk};
@@ -277,7 +277,11 @@ fn release(images: &[&str]) -> Result<Release, String> {
     Ok(release)
 }
 
-fn service_spec(world: &World, name: &str, settings: &[&str]) -> Result<skep_model::service::ServiceSpec, String> {
+fn service_spec(
+    world: &World,
+    name: &str,
+    settings: &[&str],
+) -> Result<skep_model::services::service::ServiceSpec, String> {
     let mut spec = spec(name, "ok:1");
     for setting in settings {
         match setting.split_once('=') {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use skep_model::node::Availability;
-use skep_model::stack::{Outcome as Ending, Stack};
+use skep_model::deploys::stack::{Outcome as Ending, Stack};
+use skep_model::nodes::node::Availability;
 
 use crate::HostId;
 use crate::dice::Dice;

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::automation::AutomationRecord;
-use skep_model::node::{Availability, Node, NodeState};
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::deploys::stack::{Outcome, Stack};
+use skep_model::nodes::node::{Availability, Node, NodeState};
 use skep_model::resource::Resource;
-use skep_model::service::{Service, UpdateState};
-use skep_model::stack::{Outcome, Stack};
-use skep_model::task::{Task, TaskState};
+use skep_model::services::service::{Service, UpdateState};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, TaskId};
 use skep_store::{Event, Object, View};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_kube::Scope;
 use skep_kubeapi::catalog;
-use skep_model::node::Availability;
+use skep_model::nodes::node::Availability;
 use skep_store::View;
 
 use crate::HostId;

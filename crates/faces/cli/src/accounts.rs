@@ -8,7 +8,7 @@ use clap_complete::ArgValueCandidates;
 use serde::Serialize;
 use skep_api::account::{Account, AccountUpdate, CreatedToken, NewAccount, NewToken, Token};
 use skep_api::session::SessionRow;
-use skep_model::access::{Role, check_name};
+use skep_model::admin::access::{Role, check_name};
 
 use crate::api::{Api, decode, escaped};
 use crate::credentials::{BYTE_ORDER_MARK, MAX_KEY_KIB, read_text};

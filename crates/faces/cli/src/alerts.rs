@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use clap::Subcommand;
 use skep_api::monitoring::{Alert, Delivery, NewSilence, SilenceRow};
-use skep_model::alerts::ALL_ALERTS;
+use skep_model::monitoring::alerts::ALL_ALERTS;
 use skep_model::text::plain;
 
 use crate::api::{Api, decode};

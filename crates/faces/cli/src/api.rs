@@ -143,7 +143,7 @@ impl Api {
 
     /// Passes on the exit code of a command in a container. The engine gives 255 for one that its supervisor has lost.
     pub(crate) async fn exit_code(&self, code: u64) -> ExitCode {
-        if i64::try_from(code) == Ok(skep_model::task_end::LOST_WITH_HOST) {
+        if i64::try_from(code) == Ok(skep_model::services::task_end::LOST_WITH_HOST) {
             self.losses.note(Instant::now().checked_sub(lost_daemon::ANSWER_LIMIT).unwrap_or_else(Instant::now));
             Box::pin(self.report_crashes()).await;
         }

@@ -3,8 +3,8 @@
 
 use clap::Subcommand;
 use clap_complete::ArgValueCandidates;
-use skep_model::automation::Feature;
-use skep_model::overview::{AutomationDetail, AutomationRow};
+use skep_model::deploys::automation::Feature;
+use skep_model::monitoring::overview::{AutomationDetail, AutomationRow};
 use skep_model::text::plain;
 
 use crate::api::{Api, escaped};

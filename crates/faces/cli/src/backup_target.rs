@@ -10,8 +10,8 @@ use clap::{Args, Subcommand};
 use hyper::StatusCode;
 use skep_api::backup::{KeyChange, SetTargetRequest, TargetSet};
 use skep_api::volume_home::Effect;
-use skep_model::backup::{RecoveryKey, check_word};
-use skep_model::overview::{BackupStatus, TargetRow};
+use skep_model::data::backup::{RecoveryKey, check_word};
+use skep_model::monitoring::overview::{BackupStatus, TargetRow};
 
 use crate::api::{Api, refusal};
 use crate::consent::{self, Consent};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use skep_model::overview::{HealthState, ServiceRow, ServiceRowMode, StartProof, Tone};
+use skep_model::monitoring::overview::{HealthState, ServiceRow, ServiceRowMode, StartProof, Tone};
 
 use crate::api::{Api, PATIENCE, escaped, is_temporary, lacks_route};
 use crate::output::{Line, to_stderr};

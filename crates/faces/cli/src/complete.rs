@@ -8,9 +8,9 @@ use serde::de::DeserializeOwned;
 use skep_api::backup::SnapshotList;
 use skep_api::node::Node;
 use skep_compose::Options;
-use skep_model::overview::{BlobRow, RevisionRow, StackDetail, StackRow, VolumeRow, each};
+use skep_model::monitoring::overview::{BlobRow, RevisionRow, StackDetail, StackRow, VolumeRow, each};
+use skep_model::monitoring::timeline::TimelineEntry;
 use skep_model::text::plain;
-use skep_model::timeline::TimelineEntry;
 
 use crate::api::{Api, block_on, escaped, snapshots_path};
 use crate::context::Daemon;
@@ -88,7 +88,8 @@ pub(crate) fn variables() -> ArgValueCandidates {
 pub(crate) fn previews() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         ask(async |api| {
-            let list: skep_model::overview::PreviewList = api.get(&(stack_on_line(&api).await? + "/previews")).await?;
+            let list: skep_model::monitoring::overview::PreviewList =
+                api.get(&(stack_on_line(&api).await? + "/previews")).await?;
             Ok(list.previews.iter().map(|row| plain(&row.name)).collect())
         })
     })

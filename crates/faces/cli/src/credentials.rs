@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::Args;
 use skep_api::backup::TargetAccess;
-use skep_model::backup::RecoveryKey;
+use skep_model::data::backup::RecoveryKey;
 
 pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
 pub(crate) const MAX_KEY_KIB: u64 = 64;

@@ -8,8 +8,8 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use skep_api::monitoring::Alert;
 use skep_api::node::Node;
-use skep_model::doctor::{Diagnosis, Exposure, HostCheck};
-use skep_model::overview::Tone;
+use skep_model::monitoring::overview::Tone;
+use skep_model::networking::doctor::{Diagnosis, Exposure, HostCheck};
 use skep_model::text::plain;
 
 use crate::api::{Api, block_on};

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use skep_api::service::Service;
-use skep_model::explain::{Explanation, Finding};
-use skep_model::overview::{Tone, each};
+use skep_model::monitoring::explain::{Explanation, Finding};
+use skep_model::monitoring::overview::{Tone, each};
 use skep_model::text::plain;
 
 use crate::api::{Api, escaped};

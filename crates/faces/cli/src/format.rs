@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
-use skep_model::template::{Scope, expand};
+use skep_model::services::template::{Scope, expand};
 use skep_model::text::plain;
 
 use crate::output::{Line, to_stdout};

@@ -58,7 +58,7 @@ pub(crate) fn store(path: &Path, content: &[u8]) -> anyhow::Result<()> {
 }
 
 pub(crate) fn parse_name(text: &str) -> anyhow::Result<String> {
-    skep_model::access::check_name(text)?;
+    skep_model::admin::access::check_name(text)?;
     ensure!(text != "default", "that name means this machine");
     Ok(text.to_owned())
 }

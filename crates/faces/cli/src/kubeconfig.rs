@@ -10,7 +10,7 @@ use hyper::http::uri::Authority;
 use serde_json::Value;
 use skep_api::account::{CreatedToken, NewToken, Token};
 use skep_api::settings::KubernetesApi;
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 
 use crate::accounts::{ROLE_HELP, TOKENS, roles};
 use crate::api::{Api, decode};

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use skep_api::node::Node;
-use skep_model::overview::{BlobRow, NodeRow, Overview, ServiceRow, each};
+use skep_model::monitoring::overview::{BlobRow, NodeRow, Overview, ServiceRow, each};
 
 use crate::api::Api;
 use crate::format::List;

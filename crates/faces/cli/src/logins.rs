@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE;
 use serde_json::{Value, json};
 use skep_api::stack::GitRequest;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use crate::api::{Api, decode, escaped};
 use crate::context::read_json;

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use skep_model::crash::CrashReport;
+use skep_model::nodes::crash::CrashReport;
 use skep_os::locked;
 
 /// Time limit for `GET /skep/crashes`. It includes the daemon's restart, during which systemd's socket holds the

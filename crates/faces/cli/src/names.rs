@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use skep_api::service::Service;
 use skep_api::task::Task;
 use skep_compose::Options;
-use skep_model::overview::{StackRow, VolumeRow};
+use skep_model::monitoring::overview::{StackRow, VolumeRow};
 
 use crate::api::{Api, escaped, query};
 use crate::disk::{self, Disk};

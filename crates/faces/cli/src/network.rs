@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Subcommand;
-use skep_model::doctor::{Diagnosis, HostChecks, PairChecks};
+use skep_model::networking::doctor::{Diagnosis, HostChecks, PairChecks};
 
 use crate::api::Api;
 use crate::format::{Format, make_plain};

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use crossterm::cursor::MoveToPreviousLine;
 use crossterm::style::Stylize;
 use crossterm::terminal::{self, Clear, ClearType};
-use skep_model::overview::Tone;
+use skep_model::monitoring::overview::Tone;
 pub(crate) use skep_model::text::count;
 use skep_model::text::plain;
 use unicode_width::UnicodeWidthChar;

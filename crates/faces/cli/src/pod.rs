@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use skep_model::overview::PodContainerRow;
+use skep_model::monitoring::overview::PodContainerRow;
 
 use crate::api::{Api, escaped};
 use crate::format::List;

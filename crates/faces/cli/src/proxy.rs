@@ -9,7 +9,7 @@ use anyhow::ensure;
 use clap::Subcommand;
 use serde::Serialize;
 use skep_api::settings::Changes;
-use skep_model::proxy::{CertificateStatus, ProxyStatus, RouterStatus};
+use skep_model::routing::proxy::{CertificateStatus, ProxyStatus, RouterStatus};
 use skep_model::text::plain;
 
 use crate::api::{Api, decode};

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Subcommand};
 use serde::Serialize;
-use skep_model::overview::{QuotaAmounts, QuotaRow};
+use skep_model::monitoring::overview::{QuotaAmounts, QuotaRow};
 use skep_model::size::{format_bytes, parse_bytes};
 
 use crate::api::{Api, escaped};

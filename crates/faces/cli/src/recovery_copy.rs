@@ -4,8 +4,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use skep_model::backup::RecoveryKey;
-use skep_model::overview::TargetRow;
+use skep_model::data::backup::RecoveryKey;
+use skep_model::monitoring::overview::TargetRow;
 
 use crate::api::Api;
 use crate::context::USED_SWARM;

@@ -9,8 +9,8 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use skep_api::automation::RunRequested;
-use skep_model::automation::Feature;
-use skep_model::overview::{ScheduledRunRow, ScheduledRunState, Tone};
+use skep_model::deploys::automation::Feature;
+use skep_model::monitoring::overview::{ScheduledRunRow, ScheduledRunState, Tone};
 
 use crate::api::{Api, PATIENCE, decode, escaped, is_temporary};
 use crate::format::List;

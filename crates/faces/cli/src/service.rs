@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::Value;
-use skep_model::automation::Feature;
+use skep_model::deploys::automation::Feature;
 
 use crate::api::{Api, decode, escaped};
 use crate::context::Daemon;

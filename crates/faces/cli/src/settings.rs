@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use clap::Subcommand;
 use clap_complete::ArgValueCandidates;
 use skep_api::settings::{Changes, Dashboard, Setting};
-use skep_model::proxy::ProxyStatus;
+use skep_model::routing::proxy::ProxyStatus;
 use skep_model::text::plain;
 
 use crate::api::Api;
@@ -41,7 +41,7 @@ pub enum SettingsCommand {
 
 fn keys(suffix: &'static str) -> ArgValueCandidates {
     ArgValueCandidates::new(move || {
-        skep_model::settings::ALL.iter().map(|it| [it.key, suffix].concat().into()).collect()
+        skep_model::admin::settings::ALL.iter().map(|it| [it.key, suffix].concat().into()).collect()
     })
 }
 

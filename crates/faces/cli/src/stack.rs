@@ -31,8 +31,8 @@ use std::process::ExitCode;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Subcommand, value_parser};
 use skep_api::stack::StackDiff;
-use skep_model::overview::{StackDetail, Tone};
-use skep_model::stack::plan::PlannedAction;
+use skep_model::deploys::stack::plan::PlannedAction;
+use skep_model::monitoring::overview::{StackDetail, Tone};
 
 use self::change::explain_old_daemon;
 pub(crate) use self::change::warn;

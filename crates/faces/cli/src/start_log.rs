@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use skep_model::overview::LogLine;
+use skep_model::monitoring::overview::LogLine;
 
 use crate::api::{Api, query};
 

@@ -6,13 +6,13 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 use skep_api::monitoring::Alert;
-use skep_model::overview::{
+use skep_model::monitoring::overview::{
     BackupStatus, DataKind, DataRow, HealthState, NodeRow, NodeRowAvailability, NodeRowState, Overview,
     ProtectionLevel, Tone, each,
 };
+use skep_model::monitoring::usage::Usage;
 use skep_model::size::format_bytes;
 use skep_model::text::plain;
-use skep_model::usage::Usage;
 
 use crate::api::Api;
 use crate::context::Daemon;
@@ -209,7 +209,7 @@ fn backup(data: &DataRow) -> Row {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::overview::{Health, ServiceRow};
+    use skep_model::monitoring::overview::{Health, ServiceRow};
 
     use super::*;
 

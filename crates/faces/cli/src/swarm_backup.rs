@@ -16,7 +16,7 @@ use hyper::body::{Frame, Incoming};
 use serde::Deserialize;
 use skep_api::backup::RestoreSwarmRequest;
 use skep_client::empty;
-use skep_model::overview::RecoveryRow;
+use skep_model::monitoring::overview::RecoveryRow;
 use skep_os::file::Durability;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;

@@ -1,8 +1,8 @@
 //! `skep timeline`: prints the recent events of the swarm.
 
 use clap::Args;
-use skep_model::overview::Tone;
-use skep_model::timeline::{ENTRY_KINDS, TimelineEntry};
+use skep_model::monitoring::overview::Tone;
+use skep_model::monitoring::timeline::{ENTRY_KINDS, TimelineEntry};
 
 use crate::api::{Api, query};
 use crate::context::Daemon;

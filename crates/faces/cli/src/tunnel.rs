@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Context, ensure};
 use clap::Args;
 use skep_api::container::ExecCreate;
-use skep_model::container::StringOrList;
+use skep_model::containers::container::StringOrList;
 use skep_model::text::plain;
 use tokio::net::TcpListener;
 

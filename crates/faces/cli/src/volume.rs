@@ -19,7 +19,7 @@ use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
 use skep_api::volume_home::{CopyRequest, Effect, ForgetRequest, MoveRequest, SetAsideRequest};
-use skep_model::overview::{DrainPreview, VolumeRow};
+use skep_model::monitoring::overview::{DrainPreview, VolumeRow};
 use skep_model::text::plain;
 
 use self::backups::{BackupArgs, RestoreArgs, SnapshotsArgs};

@@ -13,7 +13,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use skep_api::shape::Conversion;
 use skep_api::version::{UNVERSIONED, split_path};
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 use skep_node::audit;
 use skep_os::unread::{self, KnownClient};
 use skep_telemetry::otlp::Span;

@@ -7,8 +7,8 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use skep_access::{CallerSession, Intent, Reply};
 use skep_deployer::Author;
-use skep_model::access::Role;
-use skep_model::stack::git::GitIdentity;
+use skep_model::admin::access::Role;
+use skep_model::deploys::stack::git::GitIdentity;
 use skep_node::{Node, NodeError};
 
 use crate::auth::Caller;
@@ -78,7 +78,7 @@ impl Door {
         let Some(caller) = &self.caller else { return GitIdentity::Owner.name().to_owned() };
         let Some(token) = caller.name.strip_prefix("token ") else { return caller.name.clone() };
         let view = self.node.view().unwrap_or_default();
-        view.get::<skep_model::access::Token>(token).map(|token| token.spec.made_by.clone()).unwrap_or_default()
+        view.get::<skep_model::admin::access::Token>(token).map(|token| token.spec.made_by.clone()).unwrap_or_default()
     }
 
     /// Returns the identity by which the caller's role can be looked up after the request.

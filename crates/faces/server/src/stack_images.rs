@@ -7,9 +7,9 @@ use axum::http::request::Parts;
 use skep_access::ImageRights;
 use skep_builder::{Builder, ImageRules};
 use skep_image::NameCheck;
-use skep_model::access::Role;
-use skep_model::reference::Reference;
-use skep_model::stack::previews::Preview;
+use skep_model::admin::access::Role;
+use skep_model::containers::reference::Reference;
+use skep_model::deploys::stack::previews::Preview;
 use skep_node::Node;
 
 use crate::auth::Caller;

@@ -33,7 +33,7 @@ pub struct About {
     /// `--label`.
     pub labels: Vec<String>,
     /// `--node-generic-resource`.
-    pub generic_resources: Vec<skep_model::generic::GenericResource>,
+    pub generic_resources: Vec<skep_model::nodes::generic::GenericResource>,
     pub debug: bool,
     pub live_restore: bool,
     pub data_root: PathBuf,

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use skep_cli::Format;
-use skep_model::kernel::DisabledFeatures;
+use skep_model::nodes::kernel::DisabledFeatures;
 
 use crate::options::OptionFlags;
 pub(crate) use lab::LabCommand;

@@ -20,7 +20,7 @@ use skep_builder::Builder;
 use skep_consensus::Beats;
 use skep_engine::{Engine, EngineConfig};
 use skep_installer::{Installer, Setup};
-use skep_model::kernel::DisabledFeatures;
+use skep_model::nodes::kernel::DisabledFeatures;
 use skep_net::{Net, NetConfig};
 use skep_node::{Hostname, NetSandboxes, Node, NodeConfig, Runtimes};
 use skep_os::companion::Launcher;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rustic_core::FileType;
 use rustic_core::repofile::SnapshotId;
 use skep_model::Timestamp;
-use skep_model::backup::{Consistency, check_word};
+use skep_model::data::backup::{Consistency, check_word};
 
 use crate::archive::{Parent, Pass, archive};
 use crate::context::Context;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use skep_model::backup::{IMAGES, RecoveryKey, Target};
+use skep_model::data::backup::{IMAGES, RecoveryKey, Target};
 use skep_os::locked;
 
 use crate::error::{Error, ErrorKind, Result};

@@ -5,7 +5,7 @@
 
 use rustic_core::repofile::SnapshotId;
 use rustic_core::{FileType, Id, LimitOption, PruneOptions};
-use skep_model::backup::{IMAGES, SWARM_STATE};
+use skep_model::data::backup::{IMAGES, SWARM_STATE};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::job::{Expiry, Listing, Outcome, Phase};

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
-use skep_model::backup::{Credential, Details, RecoveryKey, Retention, Snapshot, Target};
-use skep_model::overview::SnapshotFile;
+use skep_model::data::backup::{Credential, Details, RecoveryKey, Retention, Snapshot, Target};
+use skep_model::monitoring::overview::SnapshotFile;
 
 use crate::error::{Error, Result};
 

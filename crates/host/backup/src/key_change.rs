@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rustic_core::FileType;
 use rustic_core::repofile::KeyFile;
-use skep_model::backup::{RecoveryKey, SWARM_STATE};
+use skep_model::data::backup::{RecoveryKey, SWARM_STATE};
 
 use crate::cipher::{Cipher, KEY_OWNER, derived_master, key_file, opens};
 use crate::error::{Error, ErrorKind, Result};

@@ -245,7 +245,7 @@ mod tests {
     use std::time::Instant;
 
     use rustic_core::FileType;
-    use skep_model::backup::{RecoveryKey, Target};
+    use skep_model::data::backup::{RecoveryKey, Target};
 
     use super::*;
     use crate::Repository;

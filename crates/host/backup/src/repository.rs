@@ -7,7 +7,7 @@ use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, RepositoryBackends, RepositoryOptions,
     RusticResult,
 };
-use skep_model::backup::SWARM_STATE;
+use skep_model::data::backup::SWARM_STATE;
 
 use crate::backend::Backend;
 use crate::cipher::{Cipher, new_key};

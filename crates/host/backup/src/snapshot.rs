@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
 use serde::{Deserialize, Serialize};
-use skep_model::backup::{Consistency, Details, SavedImage, Snapshot};
+use skep_model::data::backup::{Consistency, Details, SavedImage, Snapshot};
 use skep_model::{Labels, Timestamp};
 
 use crate::error::{Error, Result};

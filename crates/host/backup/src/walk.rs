@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, StatxFlags, makedev, openat};
 use serde::{Deserialize, Serialize};
-use skep_model::backup::{ASIDE_PREFIX, Details};
+use skep_model::data::backup::{ASIDE_PREFIX, Details};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::watch::Watch;

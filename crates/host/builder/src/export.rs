@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use skep_image::{Artifact, ArtifactOptions, Digest, ImageError, Subtree, normalize_platform};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::locked;
 use skep_outbound::retry::{PATIENCE, patiently};
 

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use skep_build::plan::Options;
 use skep_build::source::Source;
 use skep_image::{RegistryAuth, normalize_platform};
-use skep_model::container::{HostConfig, Ulimit};
-use skep_model::priority;
+use skep_model::containers::container::{HostConfig, Ulimit};
+use skep_model::containers::priority;
 
 use crate::error::{Result, invalid, unsupported};
 use crate::wire::proto::Location;

@@ -4,7 +4,7 @@
 use skep_build::key;
 use skep_build::step::Run;
 use skep_model::ErrorKind;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use crate::error::{BuildError, Result};
 use crate::request::Request;

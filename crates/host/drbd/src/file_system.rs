@@ -6,7 +6,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use skep_model::volume::replication::labels::MAX_BYTES;
+use skep_model::data::volume::replication::labels::MAX_BYTES;
 
 use crate::error::Result;
 use crate::programs::{MKFS, MOUNT, Queue, RESIZE2FS, UMOUNT};

@@ -9,8 +9,8 @@ use std::process::Stdio;
 use std::sync::Mutex;
 
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags, statvfs};
-use skep_model::volume::replication::CopyNote;
-use skep_model::volume::replication::labels::MAX_BYTES;
+use skep_model::data::volume::replication::CopyNote;
+use skep_model::data::volume::replication::labels::MAX_BYTES;
 use skep_os::file::{create_new, sync_directory};
 use skep_os::locked;
 

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
 use sha2::{Digest, Sha256};
-use skep_model::volume::replication::CopyNote;
+use skep_model::data::volume::replication::CopyNote;
 
 const SLOT_BYTES: usize = 4096;
 const DIGEST_BYTES: usize = 32;
@@ -63,7 +63,7 @@ pub(crate) fn write(path: &Path, note: &CopyNote) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use skep_model::VolumeId;
-    use skep_model::volume::replication::CopyContent;
+    use skep_model::data::volume::replication::CopyContent;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use rustix::fs::FallocateFlags;
-use skep_model::volume::replication::{CopyContent, CopyNote, DrbdDevice};
+use skep_model::data::volume::replication::{CopyContent, CopyNote, DrbdDevice};
 use skep_os::locked;
 
 use crate::error::{Context, Error, Result, if_found};
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_key_is_neither_a_path_nor_an_option() {
-        assert!(is_key(&skep_model::volume::Marker { id: skep_model::VolumeId::from_bits(7), epoch: 3 }.key()));
+        assert!(is_key(&skep_model::data::volume::Marker { id: skep_model::VolumeId::from_bits(7), epoch: 3 }.key()));
         for text in ["", "-1", "a-", "../a-1", "a-1 --force", "lost+found"] {
             assert!(!is_key(text), "{text}");
         }

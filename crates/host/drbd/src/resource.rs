@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use skep_model::volume::replication::LinkOrder;
+use skep_model::data::volume::replication::LinkOrder;
 
 use crate::error::{Error, Result};
 use crate::programs::{DRBDMETA, DRBDSETUP, MODPROBE, Queue};
@@ -129,7 +129,7 @@ fn disconnect_line(shown: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::secret::SecretBytes;
+    use skep_model::containers::secret::SecretBytes;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use skep_model::volume::replication::{DiskState, DrbdDevice, PeerLink};
+use skep_model::data::volume::replication::{DiskState, DrbdDevice, PeerLink};
 use skep_os::file::text_or_empty;
 
 use crate::error::{Context, Result, if_found};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use skep_model::container::{ContainerConfig, HostConfig, StringOrList};
+use skep_model::containers::container::{ContainerConfig, HostConfig, StringOrList};
 
 use crate::boxed;
 use crate::container::{CreateRequest, RemoveOptions, TaskExtras, WaitCondition};

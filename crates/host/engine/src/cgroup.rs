@@ -8,7 +8,7 @@ pub(crate) mod runtime;
 
 use std::path::{Path, PathBuf};
 
-use skep_model::kernel::{DisabledFeatures, KernelFeature};
+use skep_model::nodes::kernel::{DisabledFeatures, KernelFeature};
 use skep_os::file::text_or_empty;
 
 pub use self::freezer::Freezer;

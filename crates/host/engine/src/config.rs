@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use skep_boxed::boxed;
 use skep_image::RegistryConfig;
 use skep_model::ContainerId;
-use skep_model::container::{LogConfig, Ulimit};
-use skep_model::kernel::DisabledFeatures;
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, Sandbox, SandboxRequest};
+use skep_model::containers::container::{LogConfig, Ulimit};
+use skep_model::nodes::kernel::DisabledFeatures;
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest, Sandbox, SandboxRequest};
 
 use crate::error::{EngineError, Result};
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use skep_model::ContainerId;
-use skep_model::pod_setup::RunValues;
+use skep_model::kubernetes::pod_setup::RunValues;
 use skep_os::file::Durability;
 use skep_os::locked;
 use tokio::sync::watch;

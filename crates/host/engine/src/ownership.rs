@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
-use skep_model::pod_setup::FsGroup;
+use skep_model::kubernetes::pod_setup::FsGroup;
 
 /// Limit of nested folders. Each level keeps two descriptors open.
 const MAX_DEPTH: usize = 256;

@@ -16,7 +16,7 @@ use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 use std::path::{Component, Path};
 
 use sha2::{Digest, Sha256};
-use skep_model::pod_setup::ProjectedFiles;
+use skep_model::kubernetes::pod_setup::ProjectedFiles;
 
 const DATA: &str = "..data";
 const NEXT_DATA: &str = "..data_tmp";

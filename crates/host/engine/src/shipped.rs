@@ -14,7 +14,7 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, lchown, symlink};
 use std::path::Path;
 
-use skep_model::shipped::{Entry, FileRules, FileTree};
+use skep_model::containers::shipped::{Entry, FileRules, FileTree};
 
 pub(crate) use self::folder::Owner;
 pub use self::private::remove_private_files;

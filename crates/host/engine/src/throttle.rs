@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
-use skep_model::container::{HostConfig, ThrottleDevice};
+use skep_model::containers::container::{HostConfig, ThrottleDevice};
 
 use crate::cgroup::Cgroup;
 use crate::error::{EngineError, Result};

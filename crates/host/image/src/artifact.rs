@@ -7,7 +7,7 @@ use std::io::Write;
 
 use serde_json::{Value, json};
 use skep_model::Labels;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use super::Result;
 use super::error::ImageError;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use skep_boxed::boxed;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use super::Result;
 use super::error::ImageError;

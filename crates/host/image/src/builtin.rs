@@ -9,8 +9,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use skep_model::container::{ContainerConfig, Empty, StringOrList};
-use skep_model::reference::Reference;
+use skep_model::containers::container::{ContainerConfig, Empty, StringOrList};
+use skep_model::containers::reference::Reference;
 use skep_os::file::{Durability, write};
 use skep_os::{locked, try_blocking};
 

@@ -1,6 +1,6 @@
 //! Dockerfile instructions of `docker import --change` and `docker commit --change`.
 
-use skep_model::container::ContainerConfig;
+use skep_model::containers::container::ContainerConfig;
 
 use super::Result;
 use super::error::ImageError;

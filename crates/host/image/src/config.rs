@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 use skep_model::Timestamp;
-use skep_model::container::ContainerConfig;
+use skep_model::containers::container::ContainerConfig;
 
 use super::id::DiffId;
 
@@ -66,7 +66,12 @@ pub struct History {
 impl ImageFile {
     /// The paths of its `VOLUME` instructions.
     pub(crate) fn database_variables(&self) -> Vec<String> {
-        self.config.env.iter().filter(|line| skep_model::volume::database::is_about_database(line)).cloned().collect()
+        self.config
+            .env
+            .iter()
+            .filter(|line| skep_model::data::volume::database::is_about_database(line))
+            .cloned()
+            .collect()
     }
 
     pub(crate) fn volumes(&self) -> Vec<String> {

@@ -13,7 +13,7 @@ pub enum ImageError {
     #[error("No such image: {0}")]
     NoSuchImage(String),
     #[error("{0}")]
-    InvalidReference(#[from] skep_model::reference::InvalidReference),
+    InvalidReference(#[from] skep_model::containers::reference::InvalidReference),
     #[error("{0}")]
     Invalid(String),
     #[error("{0}")]
@@ -120,7 +120,7 @@ impl ImageError {
     }
 
     pub fn is_disk_full(&self) -> bool {
-        skep_model::disk::is_named_in(&self.sentence())
+        skep_model::nodes::disk::is_named_in(&self.sentence())
     }
 
     /// Returns whether the sender of the data is at fault.

@@ -47,7 +47,7 @@ impl FromStr for Digest {
     type Err = InvalidDigest;
 
     fn from_str(text: &str) -> Result<Self, InvalidDigest> {
-        if text.starts_with("sha256:") && skep_model::reference::is_digest(text) {
+        if text.starts_with("sha256:") && skep_model::containers::reference::is_digest(text) {
             Ok(Self(text.to_owned()))
         } else {
             Err(InvalidDigest(text.to_owned()))

@@ -4,7 +4,7 @@
 use std::io;
 
 use skep_boxed::boxed;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use super::ImageError;
 use super::id::{DiffId, Digest, ImageId};

@@ -6,7 +6,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::locked;
 
 use crate::id::Digest;

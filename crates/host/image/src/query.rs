@@ -8,7 +8,7 @@ use super::state::{Image, State};
 use super::types::{Filters, HistoryItem, ImageDetails, ImageSummary, ImageUsage};
 use super::{ImageError, ImageStore, Result};
 use skep_model::Timestamp;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::clock::now;
 
 const LIST_FILTERS: [&str; 6] = ["reference", "dangling", "label", "before", "since", "until"];

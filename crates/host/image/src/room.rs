@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use skep_model::disk::{Mark, Space};
+use skep_model::nodes::disk::{Mark, Space};
 use skep_model::size::format_bytes;
 
 use super::cleaner::Cleaner;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 
 use serde::Serialize;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use super::archive::BodyWriter;
 use super::compress::Compression;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
-use skep_model::reference::{Reference, STACK_DOMAIN};
+use skep_model::containers::reference::{Reference, STACK_DOMAIN};
 
 use super::config::ImageFile;
 use super::id::{DiffId, Digest, ImageId};
@@ -239,7 +239,7 @@ impl State {
     pub(super) fn past_build(&self, image: &Image) -> Option<Timestamp> {
         let is_of_preview = |name: &Reference| {
             let stack = name.path.split('/').next().unwrap_or_default();
-            name.domain == STACK_DOMAIN && skep_model::stack::previews::split(stack).is_some()
+            name.domain == STACK_DOMAIN && skep_model::deploys::stack::previews::split(stack).is_some()
         };
         let is_past = || self.names_of(&image.id).all(|name| name.digest.is_some() || is_of_preview(name));
         image.kept.last_tagged.filter(|_| image.kept.is_of_stack && is_past() && !self.has_children(&image.id))
@@ -391,7 +391,7 @@ impl State {
 pub(super) enum Lookup {
     /// The name as Docker repeats it, with its implied tag.
     Missing(String),
-    Invalid(skep_model::reference::InvalidReference),
+    Invalid(skep_model::containers::reference::InvalidReference),
 }
 
 /// Returns the key for a tag.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::{fmt, fs};
 
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::clock::now;
 use skep_os::file::{Durability, write};
 use skep_os::{locked, try_blocking};

@@ -135,7 +135,7 @@ pub struct CommitOptions {
     pub upper_dir: PathBuf,
     pub container_id: String,
     /// Configuration of the container, which becomes that of the image.
-    pub config: skep_model::container::ContainerConfig,
+    pub config: skep_model::containers::container::ContainerConfig,
     pub changes: Vec<String>,
     pub author: String,
     pub comment: String,

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
-use skep_model::dns::{Answer, Question, Zone};
-use skep_model::kernel::DisabledFeatures;
+use skep_model::networking::dns::{Answer, Question, Zone};
+use skep_model::nodes::kernel::DisabledFeatures;
 use skep_os::companion::Launcher;
 
 /// Begins the name of the link between a host and its Kubernetes pods.

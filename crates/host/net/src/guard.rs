@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::plan::OverlayPlan;
+use skep_model::worker::plan::OverlayPlan;
 
 use crate::balance::{REJECTED, rejected};
 use crate::nft::{Address, Chain, ChainType, Element, Hook, HookPoint, Rule, Set, Table, Verdict};

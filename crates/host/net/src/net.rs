@@ -7,14 +7,16 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::anywhere::{HostPaths, hosts_network_id};
-use skep_model::doctor::{Finding, ProbeReport, ProbeRequest};
-use skep_model::kernel;
 use skep_model::kubernetes::services::pod_gateway;
-use skep_model::plan::{HostPlan, OverlayPlan};
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, LocalNetworkSpec, Sandbox, SandboxRequest};
-use skep_model::service::Protocol;
-use skep_model::signals::UnknownNames;
+use skep_model::monitoring::signals::UnknownNames;
+use skep_model::networking::anywhere::{HostPaths, hosts_network_id};
+use skep_model::networking::doctor::{Finding, ProbeReport, ProbeRequest};
+use skep_model::nodes::kernel;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{HostPlan, OverlayPlan};
+use skep_model::worker::sandbox::{
+    EndpointInfo, EndpointRequest, LocalNetwork, LocalNetworkSpec, Sandbox, SandboxRequest,
+};
 use skep_model::{ContainerId, NetworkId};
 use skep_os::companion::Keeper;
 use skep_os::{blocking, locked};

@@ -17,7 +17,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use skep_model::ContainerId;
 use skep_model::kubernetes::services::pod_gateway;
-use skep_model::plan::OverlayPlan;
+use skep_model::worker::plan::OverlayPlan;
 
 pub(crate) use crate::config::POD_LINK_PREFIX as LINK_PREFIX;
 use crate::guard::addresses;

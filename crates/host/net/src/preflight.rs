@@ -2,7 +2,7 @@
 
 use std::io;
 
-use skep_model::doctor::Finding;
+use skep_model::networking::doctor::Finding;
 
 use crate::bridge::Networks;
 use crate::config::AddressPool;

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt};
 use skep_model::ContainerId;
-use skep_model::anywhere::HOSTS_SUBNET;
-use skep_model::doctor::{Feature, Finding, ProbeReport, ProbeRequest};
-use skep_model::kernel::{self, DisabledFeatures, KernelFeature};
-use skep_model::sandbox::{EndpointRequest, NetworkMode, SandboxRequest};
+use skep_model::networking::anywhere::HOSTS_SUBNET;
+use skep_model::networking::doctor::{Feature, Finding, ProbeReport, ProbeRequest};
+use skep_model::nodes::kernel::{self, DisabledFeatures, KernelFeature};
+use skep_model::worker::sandbox::{EndpointRequest, NetworkMode, SandboxRequest};
 use skep_os::blocking;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use host::*;
 use skep_model::NetworkId;
-use skep_model::doctor::ProbeRequest;
-use skep_model::plan::{Backend, HostPlan, IngressPlan, MeshPort, OverlayPlan};
-use skep_model::sandbox::LocalNetworkSpec;
-use skep_model::service::Protocol;
+use skep_model::networking::doctor::ProbeRequest;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, HostPlan, IngressPlan, MeshPort, OverlayPlan};
+use skep_model::worker::sandbox::LocalNetworkSpec;
 use skep_net::Net;
 use skep_net::dataplane::ApplyReport;
 use skep_net::link::Namespace;

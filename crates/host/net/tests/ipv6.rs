@@ -11,10 +11,10 @@ use std::sync::Arc;
 use hickory_proto::rr::RecordType;
 use host::*;
 use skep_model::ErrorKind;
-use skep_model::network::Ipv6Pool;
-use skep_model::plan::{Backend, HostPlan, IngressPlan, MeshPort, OverlayPlan};
-use skep_model::sandbox::{LocalNetworkSpec, Sandbox};
-use skep_model::service::Protocol;
+use skep_model::networking::network::Ipv6Pool;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, HostPlan, IngressPlan, MeshPort, OverlayPlan};
+use skep_model::worker::sandbox::{LocalNetworkSpec, Sandbox};
 
 fn six(text: &str) -> Ipv6Addr {
     text.parse().unwrap()

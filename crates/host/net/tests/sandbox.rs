@@ -13,10 +13,10 @@ use std::time::Duration;
 use hickory_proto::op::ResponseCode;
 use host::*;
 use skep_model::ErrorKind;
-use skep_model::dns::Zone;
-use skep_model::plan::{HostPlan, OverlayPlan};
-use skep_model::sandbox::{LocalNetworkSpec, NetworkMode};
-use skep_model::service::Protocol;
+use skep_model::networking::dns::Zone;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{HostPlan, OverlayPlan};
+use skep_model::worker::sandbox::{LocalNetworkSpec, NetworkMode};
 use skep_net::dataplane::ApplyReport;
 use skep_net::nft::{Chain, ChainType, Family, Hook, HookPoint, NftSocket, Ownership, Rule, Table, Verdict, removal};
 
@@ -524,7 +524,7 @@ fn tasks_on_overlays_have_names_and_a_way_out() {
 fn host_none_and_container_modes_have_their_files() {
     Host::run("modes", async |host| {
         let net = host.net().await;
-        let with_mode = |n, mode| skep_model::sandbox::SandboxRequest { mode, ..request(n, "c", &[]) };
+        let with_mode = |n, mode| skep_model::worker::sandbox::SandboxRequest { mode, ..request(n, "c", &[]) };
         let on_host = net.setup_sandbox(&with_mode(1, NetworkMode::Host)).await.unwrap();
         assert_eq!((on_host.netns, on_host.hosts_file.as_str()), (None, "127.0.0.1 localhost\n"));
         let none = net.setup_sandbox(&with_mode(2, NetworkMode::None)).await.unwrap();

@@ -7,7 +7,7 @@ mod host;
 
 use hickory_proto::op::ResponseCode;
 use host::*;
-use skep_model::sandbox::{LocalNetworkSpec, NetworkMode};
+use skep_model::worker::sandbox::{LocalNetworkSpec, NetworkMode};
 use skep_net::Net;
 use skep_net::link::{Namespace, Route};
 
@@ -94,7 +94,8 @@ fn containers_get_the_name_servers_behind_systemd_resolved() {
             "{}",
             plain.resolv_conf
         );
-        let shared = skep_model::sandbox::SandboxRequest { mode: NetworkMode::Host, ..request(2, "shared", &[]) };
+        let shared =
+            skep_model::worker::sandbox::SandboxRequest { mode: NetworkMode::Host, ..request(2, "shared", &[]) };
         let shared = net.setup_sandbox(&shared).await.unwrap();
         assert_eq!(shared.resolv_conf, "nameserver 127.0.0.53\nsearch corp.example\n");
         net.close().await;

@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use skep_model::Timestamp;
-use skep_model::crash::{Crash, MAX_CRASHES};
+use skep_model::nodes::crash::{Crash, MAX_CRASHES};
 
 use crate::clock::now;
 use crate::sys;

@@ -9,7 +9,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use reqwest::Url;
-use skep_model::lifecycle::ProbeProtocol;
+use skep_model::services::lifecycle::ProbeProtocol;
 use skep_outbound::tls::AnyServer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;

@@ -66,7 +66,7 @@ pub enum Error {
     HookFailed { hook: String, status: ExitStatus, stderr: String },
 }
 
-/// The text begins with the server's problem, which makes it a `skep_model::certificate::is_public_reason`.
+/// The text begins with the server's problem, which makes it a `skep_model::routing::certificate::is_public_reason`.
 #[derive(Debug, thiserror::Error)]
 #[error("{problem} with the challenge {kind}")]
 pub struct FailedChallenge {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::Method;
 use serde::{Deserialize, Serialize};
-use skep_model::usage::RequestCounts;
+use skep_model::monitoring::usage::RequestCounts;
 
 /// nginx's status for a client that left before the response.
 pub(crate) const CLIENT_CLOSED: u16 = 499;
@@ -39,7 +39,7 @@ impl RouterCounts {
         let Counts { requests, seconds, buckets: [_, _, quick, bearable], .. } = self.counts;
         let errors = match self.status {
             CLIENT_CLOSED => requests - bearable,
-            status if skep_model::verdict::is_server_fault(status) => requests,
+            status if skep_model::monitoring::verdict::is_server_fault(status) => requests,
             _ => 0,
         };
         let refused = if self.status >= 400 { requests - errors } else { 0 };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::pki_types::ServerName;
-use skep_model::take_over::{Probe, ProbeAnswer};
+use skep_model::routing::take_over::{Probe, ProbeAnswer};
 use skep_outbound::tls::AnyServer;
 use skep_routes::rule::covers;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit};
-use skep_model::load::RequestLoad;
+use skep_model::routing::load::RequestLoad;
 use skep_os::locked;
 use skep_routes::settings::{Listen, Side};
 use tokio::sync::Semaphore;

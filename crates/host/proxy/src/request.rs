@@ -15,7 +15,7 @@ use http::header::CONNECTION;
 use http::request::Parts;
 use http::{StatusCode, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
-use skep_model::signals::{MARK_PATH, host_mark};
+use skep_model::monitoring::signals::{MARK_PATH, host_mark};
 use skep_os::{locked, unread};
 use skep_routes::config::{EntryPoint, Traffic};
 use skep_routes::rule::Subject;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use http::HeaderValue;
-use skep_model::proxy::Endpoints;
-use skep_model::secret::Secret;
+use skep_model::containers::secret::Secret;
+use skep_model::routing::proxy::Endpoints;
 use skep_routes::config::Config;
 use skep_routes::middleware::breaker::Circuit;
 use skep_routes::middleware::limits::Buckets;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderMap;
-use skep_model::proxy_protocol;
+use skep_model::routing::proxy_protocol;
 use skep_routes::middleware::Middleware;
 use skep_routes::service::ServiceKind;
 use skep_routes::settings::Side;

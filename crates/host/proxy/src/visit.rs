@@ -8,8 +8,8 @@ use std::time::Duration;
 use http::header::{CONTENT_LENGTH, LOCATION, SET_COOKIE};
 use http_body_util::{BodyExt, Limited};
 use skep_boxed::boxed;
-use skep_model::proxy::PoolMember;
-use skep_model::verdict::{PageAnswer, is_server_fault};
+use skep_model::monitoring::verdict::{PageAnswer, is_server_fault};
+use skep_model::routing::proxy::PoolMember;
 use skep_routes::service::{Scheme, Server};
 use tokio::time::{Instant, timeout_at};
 

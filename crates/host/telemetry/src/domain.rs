@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use reqwest::Url;
-use skep_model::signals::{DomainAnswer, MARK_PATH};
+use skep_model::monitoring::signals::{DomainAnswer, MARK_PATH};
 
 use crate::{Error, boxed, http};
 

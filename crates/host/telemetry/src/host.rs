@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use skep_model::signals::{Fill, HostSaturation, Pressure};
-use skep_model::usage::Usage;
+use skep_model::monitoring::signals::{Fill, HostSaturation, Pressure};
+use skep_model::monitoring::usage::Usage;
 use skep_os::file::text_or_empty;
 
 /// The columns of `/proc/stat`.

@@ -7,7 +7,7 @@ mod smtp;
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use skep_model::settings::{self, Setting, Settings};
+use skep_model::admin::settings::{self, Setting, Settings};
 use skep_model::text::plain;
 
 use crate::{Error, boxed, http};

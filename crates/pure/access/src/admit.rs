@@ -1,7 +1,7 @@
 //! Admission control: every write that a user requests passes `admit`. It checks the caller's role, and hands the
 //! requested write (the intent) to the rules for that kind of object.
 
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 use skep_store::{Batch, Change, View};
 
 use crate::admitted::Admitted;
@@ -10,14 +10,42 @@ use crate::caller::Caller;
 use crate::denied::Denied;
 use crate::facts::Facts;
 use crate::intent::Intent;
+use crate::kinds::cluster::join_tokens;
+use crate::kinds::cluster::networks;
+use crate::kinds::cluster::nodes;
+use crate::kinds::cluster::proxy;
+use crate::kinds::cluster::quotas;
+use crate::kinds::cluster::resources;
+use crate::kinds::cluster::settings;
+use crate::kinds::cluster::swarm;
+use crate::kinds::identities::accounts;
+use crate::kinds::identities::leavers;
+use crate::kinds::identities::sessions;
+use crate::kinds::recovery::backup_target;
+use crate::kinds::recovery::backups;
+use crate::kinds::recovery::cancel;
+use crate::kinds::recovery::protections;
+use crate::kinds::recovery::rehearsals;
+use crate::kinds::recovery::restores;
+use crate::kinds::recovery::standbys;
+use crate::kinds::recovery::transfers::{self, former_names};
+use crate::kinds::recovery::undo;
+use crate::kinds::sources::foreign_images;
+use crate::kinds::sources::git;
+use crate::kinds::sources::registries;
+use crate::kinds::stacks;
 use crate::kinds::stacks::previews::records as previews;
-use crate::kinds::transfers::{self, former_names};
-use crate::kinds::{
-    accounts, automation, backup_target, backups, blobs, cancel, data_rules, foreign_images, git, join_tokens, leavers,
-    missed_guards, networks, nodes, objects, pairs, protections, proxy, quotas, registries, rehearsals, resources,
-    restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, undo, volumes,
-    workload_owner,
-};
+use crate::kinds::storage::data_rules;
+use crate::kinds::storage::pairs;
+use crate::kinds::storage::volumes;
+use crate::kinds::workloads::automation;
+use crate::kinds::workloads::blobs;
+use crate::kinds::workloads::missed_guards;
+use crate::kinds::workloads::objects;
+use crate::kinds::workloads::rollbacks;
+use crate::kinds::workloads::services;
+use crate::kinds::workloads::templates;
+use crate::kinds::workloads::workload_owner;
 use crate::request::Request;
 
 /// Authorizes and validates an intent, resolves its names, and returns the batch that carries it out.

@@ -1,10 +1,10 @@
 //! The result of an accepted write: the batch of changes to commit, its lines for the audit log, and the reply to the
 //! caller.
 
-use skep_model::backup::Credential;
+use skep_model::data::backup::Credential;
+use skep_model::deploys::stack::Revision;
 use skep_model::resource::Kind;
-use skep_model::service::ServiceSpec;
-use skep_model::stack::Revision;
+use skep_model::services::service::ServiceSpec;
 use skep_store::{Batch, Change};
 
 use crate::audit::AuditLine;
@@ -37,7 +37,7 @@ pub struct Reply {
     /// Names of the services that get that version. Empty if the content is the same as before.
     pub services: Vec<String>,
     /// The effects of a deploy or a rollback on data.
-    pub data: skep_model::stack::plan::DataPlan,
+    pub data: skep_model::deploys::stack::plan::DataPlan,
     pub warnings: Vec<String>,
     /// The batch only prepares the intent, which must be admitted again once the batch has taken effect.
     pub is_partial: bool,
@@ -70,7 +70,7 @@ impl Admitted {
         })
     }
 
-    pub(crate) fn with_data(mut self, data: skep_model::stack::plan::DataPlan) -> Self {
+    pub(crate) fn with_data(mut self, data: skep_model::deploys::stack::plan::DataPlan) -> Self {
         self.reply.data = data;
         self
     }

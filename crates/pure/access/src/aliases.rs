@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
-use skep_model::service::ServiceSpec;
+use skep_model::services::service::ServiceSpec;
 use skep_store::View;
 
-use crate::kinds::accounts::has_operator;
+use crate::kinds::identities::accounts::has_operator;
 
 /// Returns the aliases that an operator may have chosen: those on the networks of stacks that have an operator, if the
 /// service's own stack has one. An alias on any other network needs an admin. A preview counts as having one.

@@ -4,11 +4,11 @@
 use std::net::Ipv4Addr;
 
 use skep_model::NodeId;
-use skep_model::node::Node;
+use skep_model::data::volume::HostVolumes;
+use skep_model::data::volume::replication::labels::SIZE_LABEL;
+use skep_model::data::volume::replication::{BlockCopy, DiskState, DrbdDevice, DrbdSupport, Pair, PairPhase, PairSide};
+use skep_model::nodes::node::Node;
 use skep_model::size::format_bytes;
-use skep_model::volume::HostVolumes;
-use skep_model::volume::replication::labels::SIZE_LABEL;
-use skep_model::volume::replication::{BlockCopy, DiskState, DrbdDevice, DrbdSupport, Pair, PairPhase, PairSide};
 use skep_store::View;
 
 /// With fewer managers, the loss of one leaves no quorum that could name the copy that goes on.

@@ -1,7 +1,7 @@
 //! The authenticated caller of a write. The API that received the request has already checked the caller's credential.
 
 use skep_model::Timestamp;
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 
 use crate::denied::Denied;
 use crate::kubernetes::User;

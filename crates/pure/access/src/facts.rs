@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::{RecoveryKey, Snapshot, Target, TargetSlot};
-use skep_model::cluster::{ClusterSpec, JoinTokens, RootCa, UnlockKey};
-use skep_model::reference::Reference;
-use skep_model::secret::SecretBytes;
-use skep_model::seed::{Survey, SurveyQuery};
+use skep_model::containers::reference::Reference;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::data::backup::{RecoveryKey, Snapshot, Target, TargetSlot};
+use skep_model::data::seed::{Survey, SurveyQuery};
+use skep_model::nodes::cluster::{ClusterSpec, JoinTokens, RootCa, UnlockKey};
 use skep_model::{Labels, NodeId, Timestamp};
 
 use crate::intent::SigningRoot;

@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_model::backup::LOADER_LABEL;
-use skep_model::backup::policy::SCHEDULE_LABEL;
-use skep_model::overview::DataKind;
-use skep_model::service::ServiceSpec;
-use skep_model::storage::{data_folder, is_within};
-use skep_model::task::Task;
-use skep_model::volume::mounts::{FOLDER_LABEL, FOLDERS_LABEL};
-use skep_model::volume::{HostVolumes, LocalVolume, Volume};
+use skep_model::data::backup::LOADER_LABEL;
+use skep_model::data::backup::policy::SCHEDULE_LABEL;
+use skep_model::data::volume::mounts::{FOLDER_LABEL, FOLDERS_LABEL};
+use skep_model::data::volume::{HostVolumes, LocalVolume, Volume};
+use skep_model::monitoring::overview::DataKind;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::storage::{data_folder, is_within};
+use skep_model::services::task::Task;
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::View;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use skep_model::container::{DeviceMapping, DeviceRequest};
-use skep_model::extras::Extras;
+use skep_model::containers::container::{DeviceMapping, DeviceRequest};
+use skep_model::services::extras::Extras;
 
 /// The weights of every other container.
 const DEFAULT_CPU_SHARES: i64 = 1024;

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
-use skep_model::reference::Reference;
-use skep_model::service::Service;
+use skep_model::containers::reference::Reference;
+use skep_model::services::service::Service;
 use skep_store::View;
 
-pub(crate) const DOMAIN: &str = skep_model::reference::STACK_DOMAIN;
+pub(crate) const DOMAIN: &str = skep_model::containers::reference::STACK_DOMAIN;
 
 /// Returns the stack that a name belongs to.
 pub fn stack_of(name: &Reference) -> Option<&str> {
@@ -69,7 +69,7 @@ fn uses(service: &Service, name: &Reference) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::service::ServiceSpec;
+    use skep_model::services::service::ServiceSpec;
     use skep_model::{ServiceId, Timestamp};
     use skep_store::{Batch, Change, Store};
 

@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::access::{Account, OpenSession, Role, SecondFactor};
-use skep_model::backup::{Target, TargetSlot};
-use skep_model::cluster::ClusterSpec;
-use skep_model::data_set::DataSet;
-use skep_model::network::NetworkSpec;
-use skep_model::node::{self, NodeSpec};
-use skep_model::registry_login::RegistryLogin;
+use skep_model::admin::access::{Account, OpenSession, Role, SecondFactor};
+use skep_model::containers::registry_login::RegistryLogin;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::data::backup::{Target, TargetSlot};
+use skep_model::data::volume::Marker;
+use skep_model::deploys::stack::Origin;
+use skep_model::deploys::stack::chores::RunRequest;
+use skep_model::deploys::stack::git::GitSource;
+use skep_model::deploys::stack::previews::PreviewSettings;
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::deploys::stack::variables::VariableChange;
+use skep_model::kubernetes::data_set::DataSet;
+use skep_model::networking::network::NetworkSpec;
+use skep_model::nodes::cluster::ClusterSpec;
+use skep_model::nodes::node::{self, NodeSpec};
 use skep_model::resource::{Resource, ResourceKey};
-use skep_model::secret::SecretBytes;
-use skep_model::service::{ServiceSpec, UpdateStatus};
-use skep_model::stack::Origin;
-use skep_model::stack::chores::RunRequest;
-use skep_model::stack::git::GitSource;
-use skep_model::stack::previews::PreviewSettings;
-use skep_model::stack::request::StackRequest;
-use skep_model::stack::variables::VariableChange;
-use skep_model::volume::Marker;
+use skep_model::services::service::{ServiceSpec, UpdateStatus};
 use skep_model::{Labels, ServiceId};
 use skep_store::Change;
 
@@ -53,7 +53,7 @@ pub enum Intent {
     PromoteCanary { reference: String },
     /// The leader gives a service the newer image in its record.
     InstallImage { service_id: ServiceId },
-    SetQuota { stack: String, quota: skep_model::quota::Quota },
+    SetQuota { stack: String, quota: skep_model::admin::quota::Quota },
 
     CreateBlob { kind: BlobKind, name: String, labels: Labels, data: SecretBytes, templating: Option<String> },
     /// Only the labels may change. An empty `name` or `data` counts as unchanged.
@@ -69,7 +69,7 @@ pub enum Intent {
     /// The stack may be one of `docker stack deploy`.
     RemoveStack { name: String },
     /// The stack follows a branch, whose present `commit` the caller has just deployed.
-    Follow { stack: String, source: Box<GitSource>, commit: String, files: Option<skep_model::stack::git::CommitFiles> },
+    Follow { stack: String, source: Box<GitSource>, commit: String, files: Option<skep_model::deploys::stack::git::CommitFiles> },
     Unfollow { stack: String },
     /// Changes a stack's variables, and none of its services.
     StoreVariables { stack: String, change: Box<VariableChange>, author: String, basis: String },
@@ -117,7 +117,7 @@ pub enum Intent {
     /// Tries the failed steps of a recovery again.
     ResumeRecovery { target: Box<Target>, snapshot: String, is_production: bool },
     EndRehearsal,
-    ChangeRecoveryKey(skep_model::backup::RecoveryKey),
+    ChangeRecoveryKey(skep_model::data::backup::RecoveryKey),
     Restore(Box<VolumeRestoreRequest>),
     /// Ends an import, a copy or a rename. The plan's node has reported the new files as a copy with this marker.
     CompleteTransfer { transfer: Box<Transfer>, plan: Box<TransferPlan>, staged: Marker },
@@ -154,7 +154,7 @@ pub enum Intent {
     /// `None` removes a setting and all below it. Failed orders of certificates are repeated.
     UpdateProxySettings(BTreeMap<String, Option<String>>),
     /// Replaces the settings, also by ones with problems, and adds the certificates.
-    ImportProxy(Box<skep_model::take_over::Import>),
+    ImportProxy(Box<skep_model::routing::take_over::Import>),
 }
 
 impl Intent {

@@ -10,9 +10,9 @@ mod tokens;
 mod user;
 
 use skep_model::STACK_LABEL;
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 use skep_model::kubernetes::rbac::{AccessRule, RoleBinding};
-use skep_model::task::Task;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 pub use self::roles::{AGGREGATE_TO, BUILT_IN_ROLES, rules_of_role};
@@ -51,7 +51,7 @@ pub fn impersonate(view: &View, sender: &User, name: &str, groups: &[String]) ->
     if !groups.iter().any(|group| group == implied) {
         groups.push(implied.to_owned());
     }
-    let role = view.get::<skep_model::access::Token>(name).map(|token| token.spec.role.clone());
+    let role = view.get::<skep_model::admin::access::Token>(name).map(|token| token.spec.role.clone());
     Ok(User::Impersonated { name: name.to_owned(), groups, role })
 }
 
@@ -63,7 +63,7 @@ pub enum Question<'a> {
 
 /// Decides for a user that a review names. The name of one of skep's tokens has that token's role.
 pub fn is_allowed_to(view: &View, name: &str, groups: &[String], question: &Question<'_>) -> bool {
-    let role = view.get::<skep_model::access::Token>(name).map(|token| &token.spec.role);
+    let role = view.get::<skep_model::admin::access::Token>(name).map(|token| &token.spec.role);
     let rules_in = |namespace: &str| rules_of_subject(view, name, groups, role, namespace);
     match question {
         Question::Action(action) => rules_in(&action.namespace).iter().any(|rule| action.is_allowed_by(rule)),

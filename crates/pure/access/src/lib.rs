@@ -63,25 +63,25 @@ pub use intent::{
     BlobKind, Chore, ChoreRequest, Consent, Deployment, Intent, ObjectWrite, ProtectionRequest, RegistryAuthFrom,
     RotateTokens, SigningRoot, StackRollback, TargetRequest, VolumeRestoreRequest,
 };
-pub use kinds::automation::next_runs;
-pub use kinds::backup_target::{NO_BACKUP_TARGET, REHEARSAL};
-pub use kinds::earlier_states::{EarlierState, STANDBY, StateKind, earlier_states};
-pub use kinds::git;
-pub use kinds::proxy::with_credentials as proxy_settings_with_credentials;
-pub use kinds::quotas::quota_rows;
-pub use kinds::registries::{check_login, stack_of_service, stored_login};
-pub use kinds::restores::recovery::{RecoveryChoice, StateChoice};
-pub use kinds::restores::{snapshot_path, snapshot_to_read, why_not_loadable};
+pub use kinds::cluster::proxy::with_credentials as proxy_settings_with_credentials;
+pub use kinds::cluster::quotas::quota_rows;
+pub use kinds::recovery::backup_target::{NO_BACKUP_TARGET, REHEARSAL};
+pub use kinds::recovery::restores::recovery::{RecoveryChoice, StateChoice};
+pub use kinds::recovery::restores::{snapshot_path, snapshot_to_read, why_not_loadable};
+pub use kinds::recovery::transfers::former_names::former_names;
+pub use kinds::recovery::transfers::plan::{plan_export, plan_transfer};
+pub use kinds::recovery::transfers::swap_outcome;
+pub use kinds::sources::git;
+pub use kinds::sources::registries::{check_login, stack_of_service, stored_login};
 pub use kinds::stacks::image_update::volumes_to_back_up;
 pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::rollback::rollback_target;
 pub use kinds::stacks::sleep::{put_to_sleep, wake_up};
 pub use kinds::stacks::variables::origin_of_change;
 pub use kinds::stacks::with_data::revision_with_backup_of;
-pub use kinds::transfers::former_names::former_names;
-pub use kinds::transfers::plan::{plan_export, plan_transfer};
-pub use kinds::transfers::swap_outcome;
-pub use kinds::volumes::check_has_homes;
+pub use kinds::storage::earlier_states::{EarlierState, STANDBY, StateKind, earlier_states};
+pub use kinds::storage::volumes::check_has_homes;
+pub use kinds::workloads::automation::next_runs;
 pub use operator::Operator;
 pub use ports::{KUBELET_PORT, kubernetes_port, reserved_port, swarm_ports};
 pub use routes::Need;

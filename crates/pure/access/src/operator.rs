@@ -3,17 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::access::Role;
-use skep_model::backup::{BackupHistory, SWARM_STATE, Snapshot};
-use skep_model::extras::volumes::SLOT_SUFFIX;
-use skep_model::network::{MTU_OPTION, NetworkSpec};
-use skep_model::reference::Reference;
-use skep_model::service::ServiceSpec;
-use skep_model::shipped::Shipped;
-use skep_model::stack::Stack;
-use skep_model::task::{Mount, Task};
-use skep_model::volume::Volume;
-use skep_model::volume_owner::{CONFINED_LABEL, ExistingVolume};
+use skep_model::admin::access::Role;
+use skep_model::containers::reference::Reference;
+use skep_model::containers::shipped::Shipped;
+use skep_model::data::backup::{BackupHistory, SWARM_STATE, Snapshot};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume_owner::{CONFINED_LABEL, ExistingVolume};
+use skep_model::deploys::stack::Stack;
+use skep_model::networking::network::{MTU_OPTION, NetworkSpec};
+use skep_model::services::extras::volumes::SLOT_SUFFIX;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{Mount, Task};
 use skep_model::{Labels, NodeId, STACK_LABEL, ServiceId};
 use skep_store::{ObjectKey, View};
 

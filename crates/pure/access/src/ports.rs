@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
+use skep_model::admin::settings::{KUBERNETES_ENABLED, KUBERNETES_PORT, Settings};
+use skep_model::data::volume::Volume;
 use skep_model::kubernetes::services::ClusterService;
-use skep_model::service::{Protocol, ServiceSpec};
-use skep_model::settings::{KUBERNETES_ENABLED, KUBERNETES_PORT, Settings};
-use skep_model::volume::Volume;
+use skep_model::nodes::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
+use skep_model::services::service::{Protocol, ServiceSpec};
 use skep_store::View;
 
 /// Every host listens on this port while the Kubernetes API is on.

@@ -1,9 +1,9 @@
 //! Removes the values of the proxy's settings from error texts, for callers who are not admins. The URL of a DNS hook
 //! may hold a token, and the hook's output may hold anything.
 
-use skep_model::certificate::{Certificate, is_public_reason};
-use skep_model::explain::Explanation;
-use skep_model::proxy::ProxyStatus;
+use skep_model::monitoring::explain::Explanation;
+use skep_model::routing::certificate::{Certificate, is_public_reason};
+use skep_model::routing::proxy::ProxyStatus;
 use skep_store::View;
 
 const HIDDEN: &str = "only an admin may see the reason";

@@ -1,6 +1,6 @@
 //! The context in which one write is admitted, with the authorization and audit steps that all kinds of objects share.
 
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 use skep_store::{Batch, Change, ObjectKey, Refused, View};
 
 use crate::admitted::{Admitted, Reply};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::backup::{MAX_VOLUMES_PER_RUN, SWARM_STATE};
+use skep_model::data::backup::{MAX_VOLUMES_PER_RUN, SWARM_STATE};
 use skep_model::error::Invalid;
 use skep_model::names::is_volume_name;
 

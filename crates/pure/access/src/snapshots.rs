@@ -1,13 +1,13 @@
 //! Decides which backup snapshots a caller may list. An operator sees only the snapshots of the operator's own stacks.
 
 use skep_model::Timestamp;
-use skep_model::backup::{SWARM_STATE, Snapshot, TargetSlot};
+use skep_model::data::backup::{SWARM_STATE, Snapshot, TargetSlot};
 use skep_store::View;
 
 use crate::caller::Caller;
 use crate::denied::{Denied, Result};
 use crate::facts::Listing;
-use crate::kinds::backup_target;
+use crate::kinds::recovery::backup_target;
 use crate::operator::Operator;
 use crate::selection::Selection;
 

@@ -2,7 +2,7 @@
 //!
 //! No error quotes the URL, because a mistaken one may hold a password.
 
-use skep_model::backup::{Credential, S3Target, SftpTarget, Target};
+use skep_model::data::backup::{Credential, S3Target, SftpTarget, Target};
 use skep_model::error::Invalid;
 
 const DEFAULT_REGION: &str = "us-east-1";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use skep_model::Timestamp;
-use skep_model::access::Token;
+use skep_model::admin::access::Token;
 use skep_store::{Format, View};
 
 pub fn digest(text: &str) -> String {

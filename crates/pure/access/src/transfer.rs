@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skep_model::volume::Marker;
+use skep_model::data::volume::Marker;
 use skep_model::{Labels, NodeId};
 
 #[derive(Clone, Debug)]

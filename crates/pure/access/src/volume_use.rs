@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use skep_model::NodeId;
-use skep_model::backup::Policy;
-use skep_model::backup::policy::LABELS;
+use skep_model::data::backup::Policy;
+use skep_model::data::backup::policy::LABELS;
+use skep_model::data::volume::mounts::{self, HomedMount};
+use skep_model::data::volume::replication;
+use skep_model::data::volume::{HostVolumes, Volume};
 use skep_model::resource::Stored;
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::task::{Mount, MountKind, Task};
-use skep_model::volume::mounts::{self, HomedMount};
-use skep_model::volume::replication;
-use skep_model::volume::{HostVolumes, Volume};
+use skep_model::services::service::{Service, ServiceSpec};
+use skep_model::services::task::{Mount, MountKind, Task};
 use skep_store::View;
 
 use crate::privilege::asks_for_plain_volume;

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use skep_model::assignment::AssignmentSet;
-use skep_model::network::Attachment;
+use skep_model::networking::network::Attachment;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{ContainerId, NetworkId, NodeId};
 
 pub type Key = (NetworkId, ContainerId);
@@ -78,7 +78,7 @@ impl Round {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::network::{Network, NetworkSpec};
+    use skep_model::networking::network::{Network, NetworkSpec};
 
     use super::*;
 

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::backup::{JobProgress, JobResult, JobState, RunOrder};
+use skep_model::data::backup::{JobProgress, JobResult, JobState, RunOrder};
 
 use self::run::Run;
 

@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::anywhere::hosts_network_id;
-use skep_model::assignment::AssignmentSet;
 use skep_model::kubernetes::POD_NETWORK;
-use skep_model::network::mac_of;
-use skep_model::plan::{Backend, Guard, HostPlan, IngressPlan, MeshPort, OverlayPlan, PodNetworkPlan, Ring};
-use skep_model::service::PublishMode;
+use skep_model::networking::anywhere::hosts_network_id;
+use skep_model::networking::network::mac_of;
+use skep_model::services::service::PublishMode;
+use skep_model::worker::assignment::AssignmentSet;
+use skep_model::worker::plan::{Backend, Guard, HostPlan, IngressPlan, MeshPort, OverlayPlan, PodNetworkPlan, Ring};
 use skep_model::{NetworkId, NodeId};
 
 mod anywhere;
@@ -193,7 +193,7 @@ fn ingress(source: Source<'_>, members: &Members) -> Option<IngressPlan> {
     let ceded = proxy::ceded(set);
     for (id, record) in &set.services {
         for port in record.ports.iter().filter(|p| p.mode == PublishMode::Ingress && p.published_port != 0) {
-            let is_ceded = port.protocol == skep_model::service::Protocol::Tcp
+            let is_ceded = port.protocol == skep_model::services::service::Protocol::Tcp
                 && ceded.includes(&record.name, port.published_port);
             if is_ceded && !ceded.keeps_rules {
                 continue;

@@ -4,9 +4,9 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use skep_model::assignment::AssignmentSet;
-use skep_model::storage::written_by;
-use skep_model::task::Task;
+use skep_model::services::storage::written_by;
+use skep_model::services::task::Task;
+use skep_model::worker::assignment::AssignmentSet;
 
 /// Time that any connection gets, also an idle one.
 pub const FOR_ANY_CONNECTION: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use skep_model::assignment::AssignmentSet;
-use skep_model::task::{Task, TaskState};
+use skep_model::services::task::{Task, TaskState};
+use skep_model::worker::assignment::AssignmentSet;
 
 /// Both times are on the clock that counts from the host's boot. `None` if the task has no limit.
 pub fn may_run_until(task: &Task, answered_sent_at: Duration) -> Option<Duration> {

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::assignment::{Guard, Predecessor};
+use skep_model::worker::assignment::{Guard, Predecessor};
 use skep_model::{TaskId, Timestamp};
 
 use crate::task::TaskMachine;

@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
 use skep_model::kubernetes::services::{ClusterPort, ServiceBackend, host_addresses};
-use skep_model::network::Network;
-use skep_model::task::Task;
+use skep_model::networking::network::Network;
+use skep_model::services::task::Task;
+use skep_model::worker::assignment::AssignmentSet;
 
 fn local(set: &AssignmentSet) -> impl Iterator<Item = &Arc<Task>> {
     let pods = set.tasks.values().filter(|task| task.identity().is_some());

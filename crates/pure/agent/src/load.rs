@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::assignment::AssignmentSet;
-use skep_model::task::TaskState;
+use skep_model::services::task::TaskState;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{TaskId, Timestamp};
 
 /// Whether this host has anything to measure. Without that it sets no timer.

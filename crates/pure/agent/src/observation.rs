@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use skep_model::NetworkId;
-use skep_model::service::{PortConfig, Protocol, PublishMode};
-use skep_model::task::Task;
+use skep_model::services::service::{PortConfig, Protocol, PublishMode};
+use skep_model::services::task::Task;
 
 /// Delay before a failed observation or removal is repeated.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
 use skep_model::kubernetes::calls::{LOCAL_PODS, NOBODY_DOMAIN, PodEndpoints, account_domain};
 use skep_model::kubernetes::policies::{AllowedPeers, PortSpan};
-use skep_model::plan::{PodNetworkPlan, ServicePort};
-use skep_model::proxy::{MemberPort, PoolMember};
-use skep_model::service::Protocol;
+use skep_model::routing::proxy::{MemberPort, PoolMember};
+use skep_model::services::service::Protocol;
+use skep_model::worker::assignment::AssignmentSet;
+use skep_model::worker::plan::{PodNetworkPlan, ServicePort};
 
 /// A firewall that allows this port to any peer also opens the resolver.
 const DNS_PORT: u16 = 53;

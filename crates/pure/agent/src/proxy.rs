@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use skep_model::assignment::AssignmentSet;
 use skep_model::kubernetes::calls::LOCAL_PODS;
-use skep_model::proxy::{Endpoints, MemberPort, PoolMember, identity_domain};
-use skep_model::route_set::RouteBackend;
-use skep_model::service::Protocol;
-use skep_model::take_over::{CededPorts, Stage};
+use skep_model::kubernetes::route_set::RouteBackend;
+use skep_model::routing::proxy::{Endpoints, MemberPort, PoolMember, identity_domain};
+use skep_model::routing::take_over::{CededPorts, Stage};
+use skep_model::services::service::Protocol;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{NetworkId, NodeId};
 
 use crate::pod_calls;

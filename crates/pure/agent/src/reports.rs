@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::TaskId;
-use skep_model::assignment::TaskReport;
-use skep_model::task::TaskStatus;
+use skep_model::services::task::TaskStatus;
+use skep_model::worker::assignment::TaskReport;
 
 /// Limit of the reports in one message.
 const MAX_REPORTS: usize = 500;

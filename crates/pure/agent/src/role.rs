@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 
 /// First delay before a failed step is repeated; short, because a user waits for it.
 pub const RETRY: Duration = Duration::from_millis(200);

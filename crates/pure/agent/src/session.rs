@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
+use skep_model::worker::assignment::AssignmentSet;
 
 /// Period of a worker's heartbeats, and of the leader's answers.
 pub const HEARTBEAT: Duration = Duration::from_millis(300);

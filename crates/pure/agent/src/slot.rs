@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::storage::written_by;
-use skep_model::task::Task;
-use skep_model::volume::twins::common_data;
+use skep_model::data::volume::twins::common_data;
+use skep_model::services::storage::written_by;
+use skep_model::services::task::Task;
 use skep_model::{TaskId, Timestamp};
 
 use crate::task::{RETRY_DELAY, TaskMachine};

@@ -7,23 +7,23 @@ pub mod values;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use skep_model::container::{
+use skep_model::containers::container::{
     BindMountOptions, ContainerConfig, ContainerRestartPolicy, DriverConfig, Empty, HostConfig, LogConfig, MountPoint,
     PortBinding, StringOrList, TmpfsMountOptions, VolumeMountOptions,
 };
-use skep_model::network::{BRIDGE, GWBRIDGE_NETWORK_NAME, HOST, NetworkSpec, mac_of};
+use skep_model::containers::reference::Reference;
+use skep_model::containers::secret::{SecretBytes, TEMPLATING_GOLANG};
+use skep_model::networking::network::{BRIDGE, GWBRIDGE_NETWORK_NAME, HOST, NetworkSpec, mac_of};
 use skep_model::path::clean;
-use skep_model::reference::Reference;
-use skep_model::sandbox::EndpointRequest;
-use skep_model::secret::{SecretBytes, TEMPLATING_GOLANG};
-use skep_model::service::{PublishMode, ServiceSpec};
-use skep_model::task::{
+use skep_model::services::service::{PublishMode, ServiceSpec};
+use skep_model::services::task::{
     AppArmor, ContainerSpec, CredentialSpec, FileTarget, Mount, MountKind, NetworkAttachment, Privileges, Seccomp, Task,
 };
+use skep_model::worker::sandbox::EndpointRequest;
 use skep_model::{ConfigId, Labels, NetworkId, NodeId, SecretId};
 
-pub use skep_model::template::NodeFacts;
-use skep_model::template::{Context, Payload, expand};
+pub use skep_model::services::template::NodeFacts;
+use skep_model::services::template::{Context, Payload, expand};
 
 /// An image to pull, with the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,8 +87,8 @@ pub fn mounted_images(task: &Task) -> Vec<PullRequest> {
 pub fn container(
     task: &Task,
     node: &NodeFacts,
-    secrets: &BTreeMap<SecretId, skep_model::secret::Secret>,
-    configs: &BTreeMap<ConfigId, skep_model::secret::Config>,
+    secrets: &BTreeMap<SecretId, skep_model::containers::secret::Secret>,
+    configs: &BTreeMap<ConfigId, skep_model::containers::secret::Config>,
     networks: &BTreeMap<NetworkId, NetworkSpec>,
 ) -> Result<ContainerPlan, String> {
     task.spec.container.mounts.iter().try_for_each(check_mount)?;
@@ -143,7 +143,7 @@ fn environment(task: &Task, node: &NodeFacts, context: &Context<'_>) -> Result<V
         env.push(format!("SKEP_NODE={}", node.hostname));
     }
     env.extend(filled_in(&task.spec.container.env, context)?);
-    env.extend(skep_model::generic::environment(&task.generic));
+    env.extend(skep_model::nodes::generic::environment(&task.generic));
     Ok(env)
 }
 
@@ -296,7 +296,7 @@ fn mount_point(mount: &Mount, context: &Context<'_>) -> Result<MountPoint, Strin
     };
     Ok(MountPoint {
         image_options: (!mount.image_subpath.is_empty())
-            .then(|| skep_model::container::ImageMountOptions { subpath: mount.image_subpath.clone() }),
+            .then(|| skep_model::containers::container::ImageMountOptions { subpath: mount.image_subpath.clone() }),
         kind: kind.into(),
         source: expand(&mount.source)?,
         target: expand(&mount.target)?,
@@ -425,7 +425,7 @@ fn files(task: &Task, context: &Context<'_>) -> Result<Vec<FileMount>, String> {
         let (name, file) = (&reference.secret_name, &reference.file);
         // `skep run -e` and `docker service update --env-add` win over a secret variable.
         let is_in_spec = |variable| container.env.iter().any(|line| line.split('=').next() == Some(variable));
-        if skep_model::stack::variables::name_at(&file.name).is_some_and(is_in_spec) {
+        if skep_model::deploys::stack::variables::name_at(&file.name).is_some_and(is_in_spec) {
             continue;
         }
         let secret = secrets.get(&reference.secret_id).ok_or_else(|| format!("secret {name} not found"))?;

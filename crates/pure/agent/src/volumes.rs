@@ -16,7 +16,7 @@ pub mod update;
 use std::collections::BTreeMap;
 
 use skep_model::Labels;
-use skep_model::volume::{Duty, HostVolumes, Marker, Origin, VolumeOrder};
+use skep_model::data::volume::{Duty, HostVolumes, Marker, Origin, VolumeOrder};
 
 /// A change of the disk, for the volume of the order. Each is atomic and durable.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use skep_model::assignment::{AssignmentSet, TaskReport};
-use skep_model::storage::written_by;
-use skep_model::task::{Task, TaskState};
-use skep_model::task_error::{CUT_OFF, REPLACED};
-use skep_model::volume::occupancy::HomeNotes;
-use skep_model::volume::writers::PlainWriter;
+use skep_model::data::volume::occupancy::HomeNotes;
+use skep_model::data::volume::writers::PlainWriter;
+use skep_model::services::storage::written_by;
+use skep_model::services::task::{Task, TaskState};
+use skep_model::services::task_error::{CUT_OFF, REPLACED};
+use skep_model::worker::assignment::{AssignmentSet, TaskReport};
 use skep_model::{TaskId, Timestamp};
 
 use crate::fence::{may_run_until, until_told_again};

@@ -2,7 +2,7 @@
 //! `/skep/audit`.
 
 use serde::{Deserialize, Serialize};
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 
 /// A person who signs in with a password.
 #[derive(Clone, Debug, Serialize, Deserialize)]

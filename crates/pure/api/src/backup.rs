@@ -1,8 +1,8 @@
 //! JSON bodies of the requests that set the backup target and start backups and restores. The types of most responses
-//! are in [`skep_model::overview`].
+//! are in [`skep_model::monitoring::overview`].
 
 use serde::{Deserialize, Serialize};
-use skep_model::overview::SnapshotRow;
+use skep_model::monitoring::overview::SnapshotRow;
 
 /// The credentials and options of a target. Each kind of target refuses the members of the others.
 ///

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skep_model::Labels;
-use skep_model::container::{ContainerConfig, HostConfig, StringOrList};
+use skep_model::containers::container::{ContainerConfig, HostConfig, StringOrList};
 
 use crate::network::EndpointSettings;
 use crate::{GoTime, is_default};
@@ -118,7 +118,7 @@ pub struct MountPoint {
 }
 
 /// Published ports: `80/tcp` -> its host ports, or `null` for a port that is only exposed.
-pub type PortMap = BTreeMap<String, Option<Vec<skep_model::container::PortBinding>>>;
+pub type PortMap = BTreeMap<String, Option<Vec<skep_model::containers::container::PortBinding>>>;
 
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(default)]

@@ -1,6 +1,6 @@
 //! Validates the DNS servers that a request gives to a container or a service.
 
-use skep_model::dns::{invalid_name_server, is_name_server};
+use skep_model::networking::dns::{invalid_name_server, is_name_server};
 
 use crate::ConvertError;
 

@@ -68,8 +68,8 @@ impl ConvertError {
     }
 }
 
-impl From<skep_model::validate::Invalid> for ConvertError {
-    fn from(error: skep_model::validate::Invalid) -> Self {
+impl From<skep_model::deploys::validate::Invalid> for ConvertError {
+    fn from(error: skep_model::deploys::validate::Invalid) -> Self {
         Self::Invalid(error.0)
     }
 }

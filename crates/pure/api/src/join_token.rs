@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
-use skep_model::cluster::LimitedToken;
+use skep_model::nodes::cluster::LimitedToken;
 
 use crate::GoTime;
 use crate::node::role_word;

@@ -1,7 +1,7 @@
 //! JSON bodies of the monitoring routes, such as `/skep/alerts`, `/skep/usage` and `/skep/metrics/targets`.
 
 use serde::{Deserialize, Serialize};
-use skep_model::usage::{RequestCounts, Usage};
+use skep_model::monitoring::usage::{RequestCounts, Usage};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

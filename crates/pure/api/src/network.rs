@@ -7,8 +7,8 @@ use std::fmt::Display;
 use ipnet::Ipv6Net;
 use serde::{Deserialize, Serialize};
 use skep_model::Labels;
-use skep_model::network as model;
-use skep_model::sandbox::LocalNetwork;
+use skep_model::networking::network as model;
+use skep_model::worker::sandbox::LocalNetwork;
 
 use crate::service::VolumeDriver;
 use crate::{GoTime, ObjectVersion, is_default};

@@ -1,7 +1,7 @@
 //! JSON types of the Docker API for swarm nodes, as `/nodes` shows and changes them.
 
 use serde::{Deserialize, Serialize};
-use skep_model::node as model;
+use skep_model::nodes::node as model;
 use skep_model::{Labels, NodeId};
 
 use crate::service::{Platform, ResourceLimit};
@@ -123,7 +123,7 @@ pub fn availability(text: &str) -> Result<model::Availability, ConvertError> {
 
 /// A nearly full node is ready, and the store has no message for it.
 fn status_message(node: &model::Node) -> String {
-    if node.status.message.is_empty() && skep_model::disk::is_nearly_full(node) {
+    if node.status.message.is_empty() && skep_model::nodes::disk::is_nearly_full(node) {
         return "disk nearly full: the node gets no new tasks".to_owned();
     }
     node.status.message.clone()

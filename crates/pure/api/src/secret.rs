@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skep_model::Labels;
-use skep_model::secret as model;
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret as model;
+use skep_model::containers::secret::SecretBytes;
 
 use crate::{ConvertError, GoTime, ObjectVersion};
 

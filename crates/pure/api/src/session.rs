@@ -1,7 +1,7 @@
 //! JSON bodies for signing in to the dashboard, and for its sessions: `/skep/sign-in` and `/skep/session`.
 
 use serde::{Deserialize, Serialize};
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 
 /// The ways to sign in besides a password.
 #[derive(Serialize, Deserialize)]

@@ -71,7 +71,7 @@ fn drop_unreadable(container: &mut Value) {
         }
     }
     if let Some(servers) = container.pointer_mut("/HostConfig/Dns").and_then(Value::as_array_mut) {
-        servers.retain(|server| server.as_str().is_some_and(skep_model::dns::is_name_server));
+        servers.retain(|server| server.as_str().is_some_and(skep_model::networking::dns::is_name_server));
     }
 }
 

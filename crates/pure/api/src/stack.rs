@@ -1,12 +1,12 @@
-//! Requests and replies below `/skep/stacks`. The descriptions of stacks are in `skep_model::overview`, and the body of
-//! a check, plan or deploy is a `Bundle` of the crate `translate`.
+//! Requests and replies below `/skep/stacks`. The descriptions of stacks are in `skep_model::monitoring::overview`, and
+//! the body of a check, plan or deploy is a `Bundle` of the crate `translate`.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use skep_model::overview::DeployEnd;
-use skep_model::stack::plan::ServicePlan;
-use skep_model::stack::previews::PreviewIdentity;
+use skep_model::deploys::stack::plan::ServicePlan;
+use skep_model::deploys::stack::previews::PreviewIdentity;
+use skep_model::monitoring::overview::DeployEnd;
 
 /// The reply to a deploy or rollback. The leader carries it out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use skep_model::Labels;
-use skep_model::cluster as model;
+use skep_model::nodes::cluster as model;
 
 use crate::service::LogDriver;
 use crate::time::{duration, nanos};

@@ -1,7 +1,7 @@
 //! Tasks as `/tasks` shows them. `docker service ps` and all progress bars read them.
 
 use serde::{Deserialize, Serialize};
-use skep_model::task as model;
+use skep_model::services::task as model;
 
 use crate::network::SwarmNetwork;
 use crate::service::{GenericResource, PortConfig, TaskSpec};
@@ -82,7 +82,7 @@ impl Task {
     /// `network` finds a swarm network by id. An attachment to a network that no longer exists is omitted, as in moby.
     pub fn from_model<'a>(
         task: &model::Task,
-        network: impl Fn(&skep_model::NetworkId) -> Option<&'a skep_model::network::Network>,
+        network: impl Fn(&skep_model::NetworkId) -> Option<&'a skep_model::networking::network::Network>,
     ) -> Self {
         Self {
             id: task.id.to_string(),
@@ -109,7 +109,7 @@ impl Task {
 /// prefix length, which only the node knows, so that address is a /32.
 fn attachments<'a>(
     task: &model::Task,
-    network: impl Fn(&skep_model::NetworkId) -> Option<&'a skep_model::network::Network>,
+    network: impl Fn(&skep_model::NetworkId) -> Option<&'a skep_model::networking::network::Network>,
 ) -> Vec<NetworkAttachment> {
     let overlays = task.networks.iter().filter_map(|a| Some((network(&a.network_id)?, vec![a.address.to_string()])));
     let named = task.spec.networks.iter().filter_map(|n| network(&n.target.parse().ok()?));
@@ -162,7 +162,7 @@ pub fn desired_state(text: &str) -> Option<model::TaskState> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use skep_model::network::{Network, NetworkAllocation, NetworkSpec};
+    use skep_model::networking::network::{Network, NetworkAllocation, NetworkSpec};
     use skep_model::{Meta, NetworkId, TaskId, Timestamp};
 
     use super::*;
@@ -234,7 +234,8 @@ mod tests {
         assert_eq!(attachment["Network"]["IPAMOptions"]["Configs"][0]["Gateway"], "10.0.0.1");
 
         let local = Network::new(net.clone(), NetworkSpec { driver: "macvlan".into(), ..Default::default() });
-        let joined = skep_model::service::NetworkAttachmentConfig { target: net.to_string(), ..Default::default() };
+        let joined =
+            skep_model::services::service::NetworkAttachmentConfig { target: net.to_string(), ..Default::default() };
         let spec = model::TaskSpec { networks: vec![joined], ..Default::default() };
         let mut task = model::Task { spec: spec.into(), networks: Vec::new(), ..task };
         task.status.addresses.insert(net, [192, 0, 2, 7].into());

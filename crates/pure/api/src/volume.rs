@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use skep_model::Labels;
-use skep_model::backup::policy;
-use skep_model::volume::replication;
+use skep_model::data::backup::policy;
+use skep_model::data::volume::replication;
 
 use crate::{ConvertError, GoTime};
 

@@ -19,11 +19,11 @@ fn convert(route: &str, request: &Value) -> String {
         "/networks/{id}/disconnect" => &network::DisconnectRequest::decode(body),
         "/volumes/create" => &volume::CreateRequest::decode(body),
         "/services/create" => &service::ServiceSpec::decode(body)
-            .map(|spec| skep_model::service::ServiceSpec::try_from(spec).map(|spec| json!(spec))),
+            .map(|spec| skep_model::services::service::ServiceSpec::try_from(spec).map(|spec| json!(spec))),
         "/secrets/create" | "/configs/create" => &secret::BlobSpec::decode(body)
             .and_then(secret::BlobSpec::into_parts)
             .map(|p| json!([p.name, p.labels, p.data, p.templating])),
-        "/nodes/{id}/update" => &node::NodeSpec::decode(body).map(skep_model::node::NodeSpec::try_from),
+        "/nodes/{id}/update" => &node::NodeSpec::decode(body).map(skep_model::nodes::node::NodeSpec::try_from),
         "/swarm/update" => &swarm::SwarmSpec::decode(body).map(|spec| spec.into_model(&Default::default())),
         "/swarm/init" => &swarm::InitRequest::decode(body),
         "/swarm/join" => &swarm::JoinRequest::decode(body)

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use skep_api::body::Body;
 use skep_api::container::CreateBody;
 use skep_api::{Filters, network, service};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 /// Requests with a few real fields, whose values are extreme or of the wrong type.
 fn requests() -> impl Strategy<Value = Value> {
@@ -56,10 +56,10 @@ proptest! {
     fn requests_are_parsed_alike_in_any_case_of_their_keys(request in requests()) {
         let [exact, lower] = [request.to_string(), request.to_string().to_lowercase()].map(|text| {
             let body = text.as_bytes();
-            let service = service::ServiceSpec::decode(body).and_then(skep_model::service::ServiceSpec::try_from);
+            let service = service::ServiceSpec::decode(body).and_then(skep_model::services::service::ServiceSpec::try_from);
             (
                 CreateBody::decode(body).ok(),
-                service.ok().filter(|spec| skep_model::validate::service(spec).is_ok()),
+                service.ok().filter(|spec| skep_model::deploys::validate::service(spec).is_ok()),
                 network::CreateRequest::decode(body).and_then(network::CreateRequest::into_spec).ok(),
             )
         });

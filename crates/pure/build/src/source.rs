@@ -54,7 +54,7 @@ impl Source {
 
     pub(crate) fn image(name: &str, platform: &str) -> Result<Self> {
         let is_id = name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
-        match name.parse::<skep_model::reference::Reference>() {
+        match name.parse::<skep_model::containers::reference::Reference>() {
             _ if name == "scratch" => Ok(Self::Scratch),
             Err(error) if !is_id => fail(format!("failed to parse stage name {name:?}: {error}")),
             _ => Ok(Self::Image { name: name.to_owned(), platform: platform.to_owned() }),

@@ -135,7 +135,7 @@ pub fn decode(bytes: &[u8]) -> String {
 /// Accepts the names of Docker's own frontend, whatever their tag: the newest language is built in.
 pub fn check_frontend(image: &str) -> Result<()> {
     // Mirrors put a host, and sometimes a project, before the name.
-    let name = image.parse::<skep_model::reference::Reference>().map(|name| format!("/{}", name.path));
+    let name = image.parse::<skep_model::containers::reference::Reference>().map(|name| format!("/{}", name.path));
     let known = ["/docker/dockerfile", "/docker/dockerfile-upstream", "/dockerfile.v0"];
     match name.is_ok_and(|name| known.iter().any(|known| name.ends_with(known))) {
         true => Ok(()),

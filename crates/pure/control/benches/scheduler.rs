@@ -10,10 +10,10 @@
 use std::time::{Duration, Instant};
 
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
-use skep_model::cluster::Cluster;
-use skep_model::node::{Availability, NodeDescription, NodeState, Role};
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::task::{ResourceRequirements, Resources, TaskState};
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Availability, NodeDescription, NodeState, Role};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
+use skep_model::services::task::{ResourceRequirements, Resources, TaskState};
 use skep_model::{ClusterId, MAX_CHANGES_PER_BATCH, NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{Batch, Change, NewTask, Store};
 

@@ -9,9 +9,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 use skep_model::NodeId;
-use skep_model::anywhere::{HostNumber, MAX_LOCAL_ADDRESSES, TunnelHost, TunnelKeys};
-use skep_model::network::NetworkKeys;
-use skep_model::node::Node;
+use skep_model::networking::anywhere::{HostNumber, MAX_LOCAL_ADDRESSES, TunnelHost, TunnelKeys};
+use skep_model::networking::network::NetworkKeys;
+use skep_model::nodes::node::Node;
 use skep_model::resource::ONLY;
 use skep_store::View;
 

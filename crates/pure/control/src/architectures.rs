@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::disk::is_nearly_full;
-use skep_model::images::BuildHost;
-use skep_model::node::{Availability, BUILDER_LABEL, Node, NodeState, Role, normal_architecture};
-use skep_model::service::ServiceSpec;
-use skep_model::task::{Placement, Task, TaskSpec};
+use skep_model::nodes::disk::is_nearly_full;
+use skep_model::nodes::node::{Availability, BUILDER_LABEL, Node, NodeState, Role, normal_architecture};
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{Placement, Task, TaskSpec};
+use skep_model::worker::images::BuildHost;
 use skep_store::View;
 
 use crate::fit::fits_service;

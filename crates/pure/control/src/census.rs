@@ -3,7 +3,7 @@
 //!
 //! Updates, deploys, canaries, moves, `explain`, the lists and the Kubernetes API all take these facts from here, so
 //! that they agree. Some facts are in lower crates, because `access` needs them too: [`Service::is_current`],
-//! [`View::is_lost`], [`View::is_up`] and [`skep_model::task_end`].
+//! [`View::is_lost`], [`View::is_up`] and [`skep_model::services::task_end`].
 
 mod attempt;
 mod gap;
@@ -14,11 +14,11 @@ mod slots;
 use std::collections::BTreeSet;
 
 use skep_model::NodeId;
-use skep_model::service::{Mode, Service};
-use skep_model::task::{Task, TaskState};
-pub(crate) use skep_model::task_end::{has_ended_well, has_failed};
-use skep_model::verdict::SiteCheck;
-use skep_model::workload::{PodEdit, Remains};
+use skep_model::kubernetes::workload::{PodEdit, Remains};
+use skep_model::monitoring::verdict::SiteCheck;
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{Task, TaskState};
+pub(crate) use skep_model::services::task_end::{has_ended_well, has_failed};
 use skep_store::{Format, SlotKey, View};
 
 pub(crate) use self::attempt::{Attempt, has_ended_early, longest_start, monitor, patience};

@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::certificate::{Certificate, Challenge, FailedOrder, Issuance, Issued, LOCAL_ISSUER, Signer};
 use skep_model::resource::{Owner, Resource};
+use skep_model::routing::certificate::{Certificate, Challenge, FailedOrder, Issuance, Issued, LOCAL_ISSUER, Signer};
 use skep_routes::certificates::{Issuer, Validity, due_at, retry_delay};
 use skep_routes::settings::{Challenge as ChallengeType, Resolver};
 use skep_store::{Change, Event, Object, View};

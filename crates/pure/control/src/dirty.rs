@@ -4,18 +4,18 @@
 use std::collections::BTreeSet;
 
 use skep_model::ServiceId;
-use skep_model::automation::AutomationRecord;
-use skep_model::backup::Recovery;
+use skep_model::admin::settings::Settings;
+use skep_model::data::backup::Recovery;
+use skep_model::data::volume::Volume;
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::deploys::stack::chores::{OneOffRun, ServiceStop};
+use skep_model::deploys::stack::{Phase, Stack};
 use skep_model::kubernetes::calls::CallRule;
-use skep_model::proxy::ProxySettings;
+use skep_model::kubernetes::route_set::RouteSet;
+use skep_model::kubernetes::workload::{PodEdit, WorkloadProgress};
+use skep_model::monitoring::verdict::SiteVerdict;
 use skep_model::resource::Resource;
-use skep_model::route_set::RouteSet;
-use skep_model::settings::Settings;
-use skep_model::stack::chores::{OneOffRun, ServiceStop};
-use skep_model::stack::{Phase, Stack};
-use skep_model::verdict::SiteVerdict;
-use skep_model::volume::Volume;
-use skep_model::workload::{PodEdit, WorkloadProgress};
+use skep_model::routing::proxy::ProxySettings;
 use skep_store::{Event, Object};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,13 +13,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::anywhere::HostNumber;
-use skep_model::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
-use skep_model::doctor::{Diagnosis, Feature, Finding, HostChecks, PairChecks, ProbeReport, ProbeRequest};
-use skep_model::node::{Node, NodeState, Role};
-use skep_model::service::{Protocol, PublishMode, Service};
-use skep_model::task::TaskState;
-use skep_model::traffic::Traffic;
+use skep_model::networking::anywhere::HostNumber;
+use skep_model::networking::doctor::{Diagnosis, Feature, Finding, HostChecks, PairChecks, ProbeReport, ProbeRequest};
+use skep_model::networking::traffic::Traffic;
+use skep_model::nodes::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
+use skep_model::nodes::node::{Node, NodeState, Role};
+use skep_model::services::service::{Protocol, PublishMode, Service};
+use skep_model::services::task::TaskState;
 use skep_store::View;
 
 use crate::anywhere;
@@ -390,7 +390,7 @@ fn narrow_paths(needs: &Needs, pairs: &[PairChecks], findings: &mut Vec<Finding>
         let advice = format!(
             "Raise the MTU of the links between these hosts to {}, or create the networks again with --opt {}={}.",
             needs.packet,
-            skep_model::network::MTU_OPTION,
+            skep_model::networking::network::MTU_OPTION,
             u32::from(size).saturating_sub(overhead),
         );
         findings.push(finding(true, says, advice));

@@ -1,11 +1,11 @@
 //! Decides when the setting `network.encryption` takes effect. Hosts never see the setting itself: the leader marks
 //! each overlay in their assignments as encrypted.
 
-use skep_model::assignment::AssignmentSet;
-use skep_model::encryption::{OverlayEncryption, PUBLIC, is_public};
-use skep_model::network::{ENCRYPTED_OPTION, MTU_OPTION, NetworkKeys};
+use skep_model::admin::settings::{NETWORK_ENCRYPTION, Settings};
+use skep_model::networking::encryption::{OverlayEncryption, PUBLIC, is_public};
+use skep_model::networking::network::{ENCRYPTED_OPTION, MTU_OPTION, NetworkKeys};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::settings::{NETWORK_ENCRYPTION, Settings};
+use skep_model::worker::assignment::AssignmentSet;
 use skep_store::{Change, View};
 
 /// Returns the changes that give a new swarm its default.
@@ -39,7 +39,8 @@ pub fn is_on(view: &View) -> bool {
 
 /// Whether this value of the setting would move the traffic between hosts to the tunnel's port.
 pub fn begins_with(view: &View, value: &str) -> bool {
-    !is_on(view) && (value == skep_model::encryption::ALWAYS || (value == PUBLIC && crosses_the_internet(view)))
+    !is_on(view)
+        && (value == skep_model::networking::encryption::ALWAYS || (value == PUBLIC && crosses_the_internet(view)))
 }
 
 /// Marks the overlays of a node's assignments as encrypted. They keep their MTU, which running containers have.

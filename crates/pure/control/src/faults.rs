@@ -136,7 +136,7 @@ impl Isolation {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::task::{Mount, MountKind};
+    use skep_model::services::task::{Mount, MountKind};
     use skep_store::Change;
 
     use super::*;

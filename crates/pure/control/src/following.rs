@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::stack::git::{CommitFiles, GitSource, GitStatus};
-use skep_model::stack::previews::Preview;
-use skep_model::stack::{Origin, Stack};
+use skep_model::deploys::stack::git::{CommitFiles, GitSource, GitStatus};
+use skep_model::deploys::stack::previews::Preview;
+use skep_model::deploys::stack::{Origin, Stack};
 use skep_store::View;
 
 /// Least time between two looks at one branch, however often its webhook is called.
@@ -138,9 +138,9 @@ pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
 
 #[cfg(test)]
 mod tests {
+    use skep_model::deploys::stack::git::{GitDeployRequest, GitIdentity};
+    use skep_model::deploys::stack::{Ended, Failure, Outcome, Revision, StackStatus};
     use skep_model::resource::Resource;
-    use skep_model::stack::git::{GitDeployRequest, GitIdentity};
-    use skep_model::stack::{Ended, Failure, Outcome, Revision, StackStatus};
     use skep_store::{Batch, Change, Store};
 
     use super::*;

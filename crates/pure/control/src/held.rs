@@ -2,12 +2,12 @@
 //! of a recovery, or a rollback that restores data.
 
 use skep_model::STACK_LABEL;
-use skep_model::backup::{BackupRun, LOADER_LABEL, Stage};
-use skep_model::stack::{DataStep, Phase, Revision, Rollout, Stack};
-use skep_model::storage::{host_path, written_by};
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::claims::{Backing, VolumeClaim};
-use skep_model::volume::mounts;
+use skep_model::data::backup::{BackupRun, LOADER_LABEL, Stage};
+use skep_model::data::volume::claims::{Backing, VolumeClaim};
+use skep_model::data::volume::mounts;
+use skep_model::deploys::stack::{DataStep, Phase, Revision, Rollout, Stack};
+use skep_model::services::storage::{host_path, written_by};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
 /// The reason why the tasks with this one's template get no node now.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::node::{Node, NodeState};
-use skep_model::volume::Duty;
+use skep_model::data::volume::Duty;
+use skep_model::nodes::node::{Node, NodeState};
+use skep_model::worker::assignment::AssignmentSet;
 use skep_store::View;
 
 use crate::sharing::{Trust, trust};

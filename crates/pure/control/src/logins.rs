@@ -6,14 +6,14 @@
 
 use skep_access::{stack_of_service, stored_login};
 use skep_model::NodeId;
-use skep_model::automation::AutomationRecord;
-use skep_model::images::ImageOrder;
-use skep_model::reference::Reference;
-use skep_model::registry_login::RegistryLogin;
-use skep_model::secret::SecretBytes;
-use skep_model::service::ServiceSpec;
-use skep_model::stack::Stack;
-use skep_model::task::TaskSpec;
+use skep_model::containers::reference::Reference;
+use skep_model::containers::registry_login::RegistryLogin;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::deploys::stack::Stack;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::TaskSpec;
+use skep_model::worker::images::ImageOrder;
 use skep_store::View;
 
 use crate::stacks::ImageOrders;

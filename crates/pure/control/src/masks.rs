@@ -2,9 +2,9 @@
 //! stored, so this also covers hosts of older releases.
 
 use skep_model::NodeId;
-use skep_model::assignment::TaskReport;
-use skep_model::backup::JobState;
-use skep_model::volume::HostVolumes;
+use skep_model::data::backup::JobState;
+use skep_model::data::volume::HostVolumes;
+use skep_model::worker::assignment::TaskReport;
 use skep_store::View;
 
 pub(crate) fn mask_status(view: &View, report: &mut TaskReport) {

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use skep_model::backup::BackupRun;
-use skep_model::cluster::Cluster;
-use skep_model::inventory::Inventory;
-use skep_model::network::{INGRESS_NETWORK_NAME, Network, NetworkSpec};
-use skep_model::node::{
+use skep_model::data::backup::BackupRun;
+use skep_model::networking::network::{INGRESS_NETWORK_NAME, Network, NetworkSpec};
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::inventory::Inventory;
+use skep_model::nodes::node::{
     Availability, LEFT_THE_SWARM, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role,
 };
 use skep_model::{Labels, Meta, NetworkId, NodeId, Timestamp};
@@ -76,8 +76,8 @@ pub fn ready(
     if view.format() < Format::FOURTH {
         description.crashes.clear();
     }
-    description.crashes = skep_model::crash::within_limits(std::mem::take(&mut description.crashes));
-    description.containers = skep_model::proxy::within_limits(std::mem::take(&mut description.containers));
+    description.crashes = skep_model::nodes::crash::within_limits(std::mem::take(&mut description.crashes));
+    description.containers = skep_model::routing::proxy::within_limits(std::mem::take(&mut description.containers));
     if node.description != *description {
         changes.push(Change::SetNodeDescription { node_id: node_id.clone(), description });
     }

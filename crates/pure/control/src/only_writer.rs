@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::service::{Mode, Service, UpdateOrder, UpdateState};
-use skep_model::settings::FAILOVER_DELAY;
-use skep_model::storage::{Storage, failover_delay, written_by};
-use skep_model::task::{Task, TaskSpec};
-use skep_model::volume::claims::{Backing, VolumeClaim};
+use skep_model::admin::settings::FAILOVER_DELAY;
+use skep_model::data::volume::claims::{Backing, VolumeClaim};
+use skep_model::services::service::{Mode, Service, UpdateOrder, UpdateState};
+use skep_model::services::storage::{Storage, failover_delay, written_by};
+use skep_model::services::task::{Task, TaskSpec};
 use skep_store::{SlotKey, View};
 
 /// Time for the kill to take effect on a machine under load.

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use skep_model::automation::{AutomationRecord, Feature};
+use skep_model::deploys::automation::{AutomationRecord, Feature};
 use skep_model::resource::{Resource, ResourceKey};
-use skep_model::service::Service;
-use skep_model::task::TaskState;
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_model::{MAX_BATCH_BYTES, MAX_CHANGES_PER_BATCH, TaskId, Timestamp};
 use skep_store::{Batch, Change, Refused, Store, View};
 

@@ -11,12 +11,12 @@ mod variables;
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
+use skep_model::admin::settings::Settings;
 use skep_model::kubernetes::Document;
 use skep_model::kubernetes::policies::NetworkPolicy;
 use skep_model::kubernetes::services::{ClusterService, FixedBackends, ServiceBackend};
-use skep_model::settings::Settings;
-use skep_model::task::Task;
+use skep_model::services::task::Task;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_store::{Event, Object, View};
 
 pub use self::listed::{Listed, pod_at};

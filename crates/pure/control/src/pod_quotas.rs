@@ -1,9 +1,9 @@
 //! Applies a namespace's `ResourceQuotas` to the pods that the leader adds by itself, as for autoscalers and
 //! `CronJobs`. The Kubernetes API checks the pods that a client asks for.
 
-use skep_model::service::{Mode, Service};
-use skep_model::task::TaskSpec;
-use skep_model::workload::{PodMeasure, PodQuota};
+use skep_model::kubernetes::workload::{PodMeasure, PodQuota};
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::TaskSpec;
 use skep_store::View;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_model::node::NodeState;
+use skep_model::nodes::node::NodeState;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Event, Object, View};
 

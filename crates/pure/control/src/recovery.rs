@@ -6,20 +6,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use skep_access::{Listing, RecoveryChoice};
-use skep_model::access::{Account, OpenSession, SessionKey, Token};
-use skep_model::backup::{
+use skep_model::admin::access::{Account, OpenSession, SessionKey, Token};
+use skep_model::data::backup::{
     BackupHistory, BackupRun, BackupTarget, Details, Recovery, RecoveryKey, RecoveryStep, SWARM_STATE, Snapshot,
     Target, TargetSlot, Work,
 };
-use skep_model::cluster::{Cluster, ClusterSpec};
-use skep_model::constraint::{Constraint, STANDS_IN_LABEL};
+use skep_model::data::volume::claims::VolumeClaim;
+use skep_model::data::volume::{Home, Marker, Origin, Volume, VolumeStatus};
+use skep_model::deploys::stack::{Ended, Outcome, Phase, Stack};
 use skep_model::id::base36_25;
-use skep_model::node::{Availability, Node, NodeState, NodeStatus, Role};
+use skep_model::nodes::cluster::{Cluster, ClusterSpec};
+use skep_model::nodes::constraint::{Constraint, STANDS_IN_LABEL};
+use skep_model::nodes::node::{Availability, Node, NodeState, NodeStatus, Role};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::service::Service;
-use skep_model::stack::{Ended, Outcome, Phase, Stack};
-use skep_model::volume::claims::VolumeClaim;
-use skep_model::volume::{Home, Marker, Origin, Volume, VolumeStatus};
+use skep_model::services::service::Service;
 use skep_model::{NodeId, Timestamp, VolumeId};
 use skep_store::{Batch, Change, Format, Refused, Store, View};
 

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use skep_model::access::{EndedSession, OpenSession};
-use skep_model::alerts::Silence;
+use skep_model::admin::access::{EndedSession, OpenSession};
 use skep_model::clock::DOUBT;
+use skep_model::monitoring::alerts::Silence;
 
 use crate::dirty::Dirty;
 use crate::plan::Plan;

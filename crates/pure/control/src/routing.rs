@@ -10,19 +10,19 @@ pub mod takings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use skep_model::access::{Account, Token};
-use skep_model::backup::LOADER_LABEL;
+use skep_model::admin::access::{Account, Token};
+use skep_model::admin::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
+use skep_model::data::backup::LOADER_LABEL;
+use skep_model::deploys::stack::chores::ServiceStop;
+use skep_model::deploys::stack::previews::Preview;
 use skep_model::kubernetes::calls::{CallRule, ProxiedPod};
-use skep_model::network::Network;
-use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, ProxySettings, RoutedService, identity_domain};
+use skep_model::monitoring::verdict::SiteVerdict;
+use skep_model::networking::network::Network;
 use skep_model::resource::Resource;
-use skep_model::service::{Protocol, Service, ServiceSpec};
-use skep_model::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
-use skep_model::stack::chores::ServiceStop;
-use skep_model::stack::previews::Preview;
-use skep_model::take_over::Stage;
-use skep_model::task::TaskState;
-use skep_model::verdict::SiteVerdict;
+use skep_model::routing::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, ProxySettings, RoutedService, identity_domain};
+use skep_model::routing::take_over::Stage;
+use skep_model::services::service::{Protocol, Service, ServiceSpec};
+use skep_model::services::task::TaskState;
 use skep_model::{Labels, NetworkId, NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_routes::certificates::{self, Issuer};
 
@@ -35,13 +35,13 @@ use skep_store::{Event, Format, Object, View};
 pub struct Routing {
     pub settings: Labels,
     pub services: BTreeMap<ServiceId, Arc<RoutedService>>,
-    /// See [`skep_model::assignment::AssignmentSet::proxy_ports`].
+    /// See [`skep_model::worker::assignment::AssignmentSet::proxy_ports`].
     pub ports: BTreeMap<u16, Option<String>>,
-    /// See [`skep_model::assignment::AssignmentSet::dashboard`].
+    /// See [`skep_model::worker::assignment::AssignmentSet::dashboard`].
     pub dashboard: BTreeMap<u16, String>,
     /// Plain containers by their node, whose proxy alone routes to them.
     pub containers: BTreeMap<NodeId, containers::OfNode>,
-    /// See [`skep_model::assignment::AssignmentSet::proxied_pods`].
+    /// See [`skep_model::worker::assignment::AssignmentSet::proxied_pods`].
     pub(crate) pods: BTreeMap<TaskId, ProxiedPod>,
     /// True if only containers have routes, so that only their nodes open the ports.
     is_only_for_containers: bool,
@@ -92,7 +92,7 @@ impl Routing {
 
     /// Whether the event is about a resource or a plain container that routing is computed from.
     pub(crate) fn depends_on(event: &Event) -> bool {
-        let reported = |node: &Option<Arc<skep_model::node::Node>>| {
+        let reported = |node: &Option<Arc<skep_model::nodes::node::Node>>| {
             let node = node.as_ref().filter(|node| !node.description.containers.is_empty())?;
             Some((node.description.containers.clone(), node.manager.is_some()))
         };

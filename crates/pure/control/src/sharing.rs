@@ -1,7 +1,7 @@
 //! Decides from which other nodes a host fetches an image or a cached build step (ADR 0019).
 
-use skep_model::node::{BUILDER_LABEL, Node, Role};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
+use skep_model::nodes::node::{BUILDER_LABEL, Node, Role};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use skep_agent::task::{ContainerFacts, Effect, Exit, Observation, Started, TaskEvent};
 use skep_agent::worker::{Effects, Now, Worker};
-use skep_model::assignment::TaskReport;
-use skep_model::cluster::Cluster;
-use skep_model::images::{HostImages, ImageOrder, ImageState};
-use skep_model::network::{Network, NetworkSpec};
-use skep_model::node::{Availability, NodeDescription, Role};
-use skep_model::service::{Mode, NetworkAttachmentConfig, Service, ServiceSpec, UpdateState, UpdateStatus};
-use skep_model::task::{Task, TaskState};
+use skep_model::networking::network::{Network, NetworkSpec};
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Availability, NodeDescription, Role};
+use skep_model::services::service::{Mode, NetworkAttachmentConfig, Service, ServiceSpec, UpdateState, UpdateStatus};
+use skep_model::services::task::{Task, TaskState};
+use skep_model::worker::assignment::TaskReport;
+use skep_model::worker::images::{HostImages, ImageOrder, ImageState};
 use skep_model::{ClusterId, NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{AddressOwner, Batch, Change, ObjectKey, Store, View};
 

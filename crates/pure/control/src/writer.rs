@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use skep_model::assignment::TaskReport;
-use skep_model::images::HostImages;
-use skep_model::load::LoadReport;
-use skep_model::task::TaskState;
-use skep_model::task_end::LOST_WITH_HOST;
-use skep_model::volume::HostVolumes;
+use skep_model::data::volume::HostVolumes;
+use skep_model::routing::load::LoadReport;
+use skep_model::services::task::TaskState;
+use skep_model::services::task_end::LOST_WITH_HOST;
+use skep_model::worker::assignment::TaskReport;
+use skep_model::worker::images::HostImages;
 use skep_model::{MAX_CHANGES_PER_BATCH, NodeId, Timestamp};
 use skep_store::{Batch, Change, Event, Format, View};
 
@@ -334,7 +334,7 @@ fn reports_per_change(reports: &[TaskReport]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::task::TaskStatus;
+    use skep_model::services::task::TaskStatus;
     use skep_model::{MAX_BATCH_BYTES, TaskId};
     use skep_store::Store;
 

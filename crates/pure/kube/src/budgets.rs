@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use skep_kubeapi::{Cause, Status};
 use skep_model::ServiceId;
-use skep_model::service::Mode;
-use skep_model::task::{Task, TaskState};
-use skep_model::workload::{PodCount, WorkloadProgress};
+use skep_model::kubernetes::workload::{PodCount, WorkloadProgress};
+use skep_model::services::service::Mode;
+use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
 use crate::fields::{Fields, Use};

@@ -2,8 +2,8 @@
 //! packed, and has no status.
 
 use serde_json::Value;
+use skep_model::containers::secret::SecretBytes;
 use skep_model::kubernetes::{Document, ObjectName};
-use skep_model::secret::SecretBytes;
 use skep_store::View;
 
 use crate::json::Json;

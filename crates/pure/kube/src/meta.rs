@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_kubeapi::catalog;
 use skep_model::Timestamp;
-pub use skep_model::pod_setup::uid;
+pub use skep_model::kubernetes::pod_setup::uid;
 
 use crate::json::Json;
 

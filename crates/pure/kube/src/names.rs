@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 use skep_model::STACK_LABEL;
-use skep_model::automation::cron;
+use skep_model::deploys::automation::cron;
 use skep_model::kubernetes::ObjectName;
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::{Mode, Service};
-use skep_model::task::{Task, TaskState};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
 use crate::{meta, namespaces};

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 pub(crate) use skep_control::pod_network::namespace_of_stack as of_stack;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::{Document, ObjectName};
-use skep_model::task::{Task, TaskState};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 

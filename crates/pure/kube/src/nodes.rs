@@ -8,9 +8,9 @@ use serde_json::Value;
 use skep_access::Intent;
 use skep_kubeapi::Status;
 use skep_model::Labels;
-use skep_model::node::{Availability, Node, NodeMarks, NodeSpec, NodeState};
-use skep_model::node_selection::WELL_KNOWN_LABELS;
-use skep_model::scheduling::{Taint, TaintEffect};
+use skep_model::kubernetes::scheduling::{Taint, TaintEffect};
+use skep_model::nodes::node::{Availability, Node, NodeMarks, NodeSpec, NodeState};
+use skep_model::services::node_selection::WELL_KNOWN_LABELS;
 use skep_store::View;
 
 pub(crate) use self::leases::Leases;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::scheduling::{
+use skep_model::kubernetes::scheduling::{
     NODE_NAME_KEY, NodeChoice, NodePreference, Peers, PodAffinity, Scheduling, Spread, TaintEffect, Toleration,
 };
-use skep_model::selector::{LabelRequirement, LabelTest, Selector};
-use skep_model::service::ServiceSpec;
+use skep_model::kubernetes::selector::{LabelRequirement, LabelTest, Selector};
+use skep_model::services::service::ServiceSpec;
 
 pub(crate) use self::priorities::PriorityClasses;
 use crate::json::Json;

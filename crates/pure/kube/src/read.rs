@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status, convert};
-use skep_model::data_set::DataSet;
+use skep_model::kubernetes::data_set::DataSet;
+use skep_model::kubernetes::workload::PodEdit;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::Stored;
-use skep_model::workload::PodEdit;
 use skep_store::View;
 
 use crate::json::Json;

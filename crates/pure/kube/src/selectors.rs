@@ -1,7 +1,7 @@
 //! Parses Kubernetes label selectors from JSON, and prints them in the form of `kubectl get -l`.
 
 use serde_json::Value;
-use skep_model::selector::{LabelRequirement, LabelTest, Selector};
+use skep_model::kubernetes::selector::{LabelRequirement, LabelTest, Selector};
 
 use crate::json::Json;
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use skep_model::certificate_request::{CertificateIssuer, CertificateRequest};
 use skep_model::kubernetes::ObjectName;
-use skep_model::route_set::RouteSet;
+use skep_model::kubernetes::route_set::RouteSet;
+use skep_model::routing::certificate_request::{CertificateIssuer, CertificateRequest};
 use skep_routes::settings::DEFAULT;
 use skep_store::View;
 

@@ -10,11 +10,12 @@ use skep_access::{Caller, Denied, Facts, Intent, admit};
 use skep_control::{Ctx, Dirty, IdSource, SeededIds, membership, tick};
 use skep_kubeapi::patch::PatchType;
 use skep_kubeapi::{Status, decode};
-use skep_model::access::Role;
-use skep_model::assignment::TaskReport;
-use skep_model::node::{self, Availability, NodeDescription};
-use skep_model::task::{Task, TaskState, TaskStatus};
-use skep_model::{ClusterId, NodeId, Timestamp, cluster};
+use skep_model::admin::access::Role;
+use skep_model::nodes::cluster;
+use skep_model::nodes::node::{self, Availability, NodeDescription};
+use skep_model::services::task::{Task, TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
+use skep_model::{ClusterId, NodeId, Timestamp};
 use skep_store::{Batch, Change, Format, Store, View};
 
 use crate::changes::{self, ChangeLog};

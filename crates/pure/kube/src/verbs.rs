@@ -16,7 +16,7 @@ mod update;
 
 use skep_access::kubernetes::{Action, authorize};
 use skep_kubeapi::Status;
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 use skep_model::kubernetes::ObjectName;
 use skep_store::View;
 

@@ -11,7 +11,7 @@ use skep_kubeapi::{Cause, Status};
 use skep_model::Timestamp;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::{Kind, Owner, Resource, ResourceKey};
-use skep_model::service::ServiceSpec;
+use skep_model::services::service::ServiceSpec;
 use skep_store::{Change, View};
 
 use crate::json::Json;

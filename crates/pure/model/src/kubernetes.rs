@@ -5,16 +5,24 @@
 
 mod address_range;
 pub mod calls;
+pub mod data_set;
+pub(crate) mod object_name;
+pub mod pod_identity;
+pub mod pod_setup;
 pub mod policies;
 pub mod rbac;
+pub mod route_set;
+pub mod scheduling;
+pub mod selector;
 pub mod services;
+pub mod workload;
 
 use serde::{Deserialize, Serialize};
 
 use crate::Labels;
-pub use crate::data_set as data;
-pub use crate::object_name::ObjectName;
-use crate::secret::SecretBytes;
+use crate::containers::secret::SecretBytes;
+pub use crate::kubernetes::data_set as data;
+pub use crate::kubernetes::object_name::ObjectName;
 
 pub use self::services::POD_NETWORK;
 

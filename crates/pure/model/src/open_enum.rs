@@ -64,7 +64,7 @@ pub(crate) use open_enum;
 mod tests {
     use serde_json::json;
 
-    use crate::overview::{DeployPhase, DeployProgress};
+    use crate::monitoring::overview::{DeployPhase, DeployProgress};
 
     #[test]
     fn known_and_unknown_words_are_sent_as_they_were_read() {

@@ -4,7 +4,8 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use skep_model::{labels, settings};
+use skep_model::admin::settings;
+use skep_model::labels;
 
 /// Texts in the code that begin like a label and are none.
 const NOT_LABELS: &[&str] = &[

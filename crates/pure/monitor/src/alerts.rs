@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
-use skep_model::alerts::{Problems, SentAlerts};
-use skep_model::backup::{IMAGES, SWARM_STATE, TargetSlot};
-use skep_model::overview::{
+use skep_model::admin::settings::{ALERTS_DELAY, Settings};
+use skep_model::data::backup::{IMAGES, SWARM_STATE, TargetSlot};
+use skep_model::monitoring::alerts::{Problems, SentAlerts};
+use skep_model::monitoring::overview::{
     BackupRow, BackupState, FailedMove, Health, HealthState, NodeRowState, Overview, ReplicationRow, ReplicationState,
     ServiceRow, Tone, each,
 };
-use skep_model::settings::{ALERTS_DELAY, Settings};
-use skep_model::signals::Signals;
+use skep_model::monitoring::signals::Signals;
 use skep_store::View;
 
 use crate::signals::table::Subject;
@@ -282,7 +282,7 @@ impl Alerts {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::overview::{NodeRow, VolumeRow};
+    use skep_model::monitoring::overview::{NodeRow, VolumeRow};
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use skep_control::automation as control;
 use skep_model::Timestamp;
-use skep_model::automation::cron::Timetable;
-use skep_model::overview::{AutomationDetail, AutomationRow};
-use skep_model::service::Service;
+use skep_model::deploys::automation::cron::Timetable;
+use skep_model::monitoring::overview::{AutomationDetail, AutomationRow};
+use skep_model::services::service::Service;
 use skep_store::View;
 
 /// Returns the features of all services, sorted by the service's name.

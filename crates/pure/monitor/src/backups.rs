@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use skep_model::Timestamp;
-use skep_model::backup::{BackupFailure, BackupHistory, BackupTarget, SWARM_STATE, Target, TargetSlot};
-use skep_model::overview::{BackupRow, BackupState, FailedBackup, TargetRow};
+use skep_model::data::backup::{BackupFailure, BackupHistory, BackupTarget, SWARM_STATE, Target, TargetSlot};
+use skep_model::monitoring::overview::{BackupRow, BackupState, FailedBackup, TargetRow};
 use skep_store::View;
 
 use crate::rows::time;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::STACK_LABEL;
-use skep_model::overview::BlobRow;
-use skep_model::secret::Blob;
+use skep_model::containers::secret::Blob;
+use skep_model::monitoring::overview::BlobRow;
 use skep_store::View;
 
 /// Names of services, by the id of a secret or config that they use.

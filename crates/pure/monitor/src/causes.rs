@@ -11,15 +11,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_control::stacks::used_services;
-use skep_model::alerts::Problems;
-use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::overview::Tone;
-use skep_model::service::{Mode, Service};
-use skep_model::settings::{ALERTS_CHECK_NETWORK, METRICS_ENABLED};
-use skep_model::signals::Signals;
+use skep_model::admin::settings::{ALERTS_CHECK_NETWORK, METRICS_ENABLED};
+use skep_model::data::volume::mounts;
+use skep_model::monitoring::alerts::Problems;
+use skep_model::monitoring::explain::{Explanation, Finding, Topic};
+use skep_model::monitoring::overview::Tone;
+use skep_model::monitoring::signals::Signals;
+use skep_model::monitoring::timeline::{EntryKind, TimelineEntry};
+use skep_model::services::service::{Mode, Service};
 use skep_model::time::in_words;
-use skep_model::timeline::{EntryKind, TimelineEntry};
-use skep_model::volume::mounts;
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 

@@ -5,16 +5,16 @@ use std::net::IpAddr;
 
 use skep_control::encryption;
 use skep_control::routing::Routing;
-use skep_model::access::{Account, Role, Token};
-use skep_model::doctor::Exposure;
-use skep_model::encryption::is_public;
-use skep_model::network::HOST;
+use skep_model::admin::access::{Account, Role, Token};
+use skep_model::data::volume::database;
+use skep_model::data::volume::writers::Program;
+use skep_model::networking::doctor::Exposure;
+use skep_model::networking::encryption::is_public;
+use skep_model::networking::network::HOST;
 use skep_model::path::clean;
-use skep_model::service::{Mode, Service};
-use skep_model::storage::is_within;
-use skep_model::task::{ContainerSpec, MountKind};
-use skep_model::volume::database;
-use skep_model::volume::writers::Program;
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::storage::is_within;
+use skep_model::services::task::{ContainerSpec, MountKind};
 use skep_routes::config::{Config, Traffic};
 use skep_routes::missed_guards::MissedGuard;
 use skep_store::View;
@@ -177,7 +177,7 @@ fn root_on_host(service: &str, container: &ContainerSpec) -> Option<Exposure> {
     let extras = container.extras.clone().unwrap_or_default();
     let is_grave = |name: &&String| ROOT_CAPABILITIES.contains(&name.to_uppercase().trim_start_matches("CAP_"));
     let setting = match container.capability_add.iter().find(is_grave) {
-        _ if extras.userns_mode == skep_model::user_namespace::PRIVATE => return None,
+        _ if extras.userns_mode == skep_model::containers::user_namespace::PRIVATE => return None,
         _ if extras.privileged => "privileged".to_owned(),
         Some(name) => format!("the capability {name}"),
         None if extras.pid_mode == "host" => "pid: host".to_owned(),

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use skep_control::census::{Census, Gap, is_rolled_back_job, standing_rollback};
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
-use skep_model::explain::Topic;
-use skep_model::overview::{Health, HealthState, ServiceRow, Tone};
+use skep_model::deploys::stack::{Failure, Outcome, Phase, Stack};
+use skep_model::kubernetes::workload::WorkloadRules;
+use skep_model::monitoring::explain::Topic;
+use skep_model::monitoring::overview::{Health, HealthState, ServiceRow, Tone};
 use skep_model::resource::Stored;
-use skep_model::service::{Mode, Service, UpdateState};
-use skep_model::stack::{Failure, Outcome, Phase, Stack};
-use skep_model::task::Task;
-use skep_model::workload::WorkloadRules;
+use skep_model::services::service::{Mode, Service, UpdateState};
+use skep_model::services::task::Task;
 use skep_store::View;
 
 const SUPERSEDED: (HealthState, Tone, &str) =

@@ -8,8 +8,8 @@ use std::ops::{Range, RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 use skep_model::clock::DOUBT;
-use skep_model::task::Task;
-use skep_model::usage::Usage;
+use skep_model::monitoring::usage::Usage;
+use skep_model::services::task::Task;
 
 const HOUR: Tier = Tier { step: 30, points: 120 };
 const DAY: Tier = Tier { step: 300, points: 288 };

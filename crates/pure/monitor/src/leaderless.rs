@@ -1,8 +1,10 @@
 //! Stops status output from showing healthy states while the swarm has no leader. Without a leader nobody checks sites
 //! or records the end of tasks, so such states may be out of date.
 
-use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::overview::{Health, HealthState, NodeRowState, Overview, ReplicationState, Tone, VolumeRow};
+use skep_model::monitoring::explain::{Explanation, Finding, Topic};
+use skep_model::monitoring::overview::{
+    Health, HealthState, NodeRowState, Overview, ReplicationState, Tone, VolumeRow,
+};
 
 const REASON: &str = "The swarm has no leader, so nothing is checked, and this is the last known state.";
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use skep_control::large_swarm::is_large;
 use skep_model::NodeId;
-use skep_model::overview::PathRow;
-use skep_model::signals::HostSaturation;
-use skep_model::usage::{Sample, Usage};
+use skep_model::monitoring::overview::PathRow;
+use skep_model::monitoring::signals::HostSaturation;
+use skep_model::monitoring::usage::{Sample, Usage};
 use skep_store::View;
 
 use crate::history::{History, series_of};

@@ -2,7 +2,7 @@
 //! today, but older releases accepted it.
 
 use skep_control::routing::Routing;
-use skep_model::alerts::Problems;
+use skep_model::monitoring::alerts::Problems;
 use skep_routes::missed_guards::{Middlewares, MissedGuard, may_have_guards};
 use skep_store::View;
 

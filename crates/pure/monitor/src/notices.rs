@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::alerts::{Problems, SentAlerts};
+use skep_model::admin::settings::{ALERT_CHANNELS, ALERTS_DELAY, Settings};
+use skep_model::monitoring::alerts::{Problems, SentAlerts};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::settings::{ALERT_CHANNELS, ALERTS_DELAY, Settings};
 use skep_store::{Change, View};
 
 use self::consequences::KnownCauses;

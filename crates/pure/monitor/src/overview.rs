@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::backup::TargetSlot;
-use skep_model::node::{Availability, Node};
-use skep_model::overview::{NodeRow, Overview, TaskRow, TaskRowState};
-use skep_model::task::{Resources, Task, TaskState};
+use skep_model::data::backup::TargetSlot;
+use skep_model::monitoring::overview::{NodeRow, Overview, TaskRow, TaskRowState};
+use skep_model::nodes::node::{Availability, Node};
+use skep_model::services::task::{Resources, Task, TaskState};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
 
@@ -140,7 +140,7 @@ fn node_problem(view: &View, node: &Node, now: Timestamp) -> String {
         // Docker's text is `heartbeat failure for node in "unknown" state`, or a part of it.
         let is_silent = node.status.message.starts_with("heartbeat failure");
         format!("Node {name} is down: {}.", if is_silent { "it does not answer" } else { &node.status.message })
-    } else if skep_model::disk::is_nearly_full(node) {
+    } else if skep_model::nodes::disk::is_nearly_full(node) {
         format!("Node {name} gets no new tasks: its disk is nearly full.")
     } else {
         let abnormal = signals::of(view, Subject::Host, name).find(|abnormal| abnormal.signal.needs_action());
@@ -167,9 +167,9 @@ fn task_row(view: &View, task: &Task) -> TaskRow {
 #[cfg(test)]
 mod tests {
     use skep_control::{Ctx, Dirty, SeededIds, membership, split, tick};
-    use skep_model::cluster::Cluster;
-    use skep_model::overview::each;
-    use skep_model::service::{Mode, Service, ServiceSpec};
+    use skep_model::monitoring::overview::each;
+    use skep_model::nodes::cluster::Cluster;
+    use skep_model::services::service::{Mode, Service, ServiceSpec};
     use skep_model::{ClusterId, ServiceId};
     use skep_store::{Change, Store};
 

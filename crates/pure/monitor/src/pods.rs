@@ -1,8 +1,8 @@
 //! Lists the containers of pods.
 
-use skep_model::overview::{PodContainerRow, Tone};
-use skep_model::pod_status::ContainerPhase;
-use skep_model::task::Task;
+use skep_model::monitoring::overview::{PodContainerRow, Tone};
+use skep_model::services::pod_status::ContainerPhase;
+use skep_model::services::task::Task;
 use skep_model::{ServiceId, Timestamp};
 use skep_store::View;
 

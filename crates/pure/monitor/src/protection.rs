@@ -1,13 +1,13 @@
 //! Lists all data in the swarm with its backup protection, which shows what would be lost if all hosts died now.
 
 use skep_access::{data_without_home, why_not_loadable};
-use skep_model::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TargetSlot};
-use skep_model::overview::{BackupRow, BackupStatus, DataKind, DataRow, ProtectionLevel};
+use skep_model::data::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TargetSlot};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::claims::split_volume_name;
+use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::monitoring::overview::{BackupRow, BackupStatus, DataKind, DataRow, ProtectionLevel};
 use skep_model::resource::Stored;
 use skep_model::time::in_words;
-use skep_model::volume::Volume;
-use skep_model::volume::claims::split_volume_name;
-use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::log_level::{LogLevel, log_level};
-use skep_model::overview::LogLine;
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskState};
+use skep_model::monitoring::log_level::{LogLevel, log_level};
+use skep_model::monitoring::overview::LogLine;
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::time::in_words;
 use skep_store::View;
 

@@ -2,8 +2,8 @@
 
 use skep_control::stacks::is_healthy;
 use skep_model::Timestamp;
-use skep_model::backup::{IMAGES, LOADER_LABEL, StepState, subject};
-use skep_model::overview::{JobRow, JobRowState, RecoveryRow, StartProof};
+use skep_model::data::backup::{IMAGES, LOADER_LABEL, StepState, subject};
+use skep_model::monitoring::overview::{JobRow, JobRowState, RecoveryRow, StartProof};
 use skep_store::View;
 
 use crate::runs;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use skep_model::data::volume::HostVolumes;
 use skep_model::time::in_words;
-use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Timestamp;
-use skep_model::backup::{BackupRun, Job, JobProgress, JobResult, JobState, Lineage, Part, Snapshot, Stage, Work};
-use skep_model::overview::{JobRow, JobRowState, RunRow, RunRowState, SnapshotRow};
+use skep_model::data::backup::{
+    BackupRun, Job, JobProgress, JobResult, JobState, Lineage, Part, Snapshot, Stage, Work,
+};
+use skep_model::monitoring::overview::{JobRow, JobRowState, RunRow, RunRowState, SnapshotRow};
 use skep_model::resource::Stored;
 use skep_model::size::format_bytes;
 use skep_store::View;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use skep_control::large_swarm::MAX_SMALL;
 use skep_model::NodeId;
-use skep_model::node::NodeState;
-use skep_model::settings::METRICS_ENABLED;
+use skep_model::admin::settings::METRICS_ENABLED;
+use skep_model::nodes::node::NodeState;
 use skep_store::View;
 
 /// Time between two rounds. It is long because a sample wakes its node about 25 times.
@@ -99,7 +99,7 @@ pub(crate) fn turns(view: &View) -> usize {
 mod tests {
     use skep_control::membership::admit;
     use skep_model::Timestamp;
-    use skep_model::node::{Availability, ManagerInfo, Role};
+    use skep_model::nodes::node::{Availability, ManagerInfo, Role};
     use skep_store::{Batch, Change, Store};
 
     use super::*;
@@ -118,7 +118,7 @@ mod tests {
             let round = sampler.round(Some((view, &NodeId::from_bits(1))), now);
             let Round::Ask(_, questions) = round else { panic!("{round:?}") };
             assert!(questions.len() <= MAX_SMALL);
-            let mut sample = skep_model::usage::Sample { uptime: now.as_secs_f64(), ..Default::default() };
+            let mut sample = skep_model::monitoring::usage::Sample { uptime: now.as_secs_f64(), ..Default::default() };
             sample.host.cpu = sample.uptime;
             questions.iter().for_each(|question| metrics.add(view, &question.node_id, &sample, now.as_secs()));
             metrics.end_round(view, now.as_secs());

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::signals::{ContainerSaturation, HostSaturation, UnknownNames};
-use skep_model::task::Task;
-use skep_model::usage::{Sample, Usage};
+use skep_model::monitoring::signals::{ContainerSaturation, HostSaturation, UnknownNames};
+use skep_model::monitoring::usage::{Sample, Usage};
+use skep_model::services::task::Task;
 use skep_model::{NodeId, TaskId, Timestamp};
 use skep_store::View;
 

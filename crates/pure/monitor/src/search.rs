@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use skep_control::routing::Routing;
-use skep_model::access::{Account, Role, Token};
-use skep_model::overview::SearchHit;
-use skep_model::settings;
-use skep_model::stack::Stack;
-use skep_model::volume::Volume;
+use skep_model::admin::access::{Account, Role, Token};
+use skep_model::admin::settings;
+use skep_model::data::volume::Volume;
+use skep_model::deploys::stack::Stack;
+use skep_model::monitoring::overview::SearchHit;
 use skep_store::View;
 
 use crate::blobs;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::overview::Tone;
+use skep_model::monitoring::overview::Tone;
 use skep_model::text::plain;
 
 use crate::health::stopped;

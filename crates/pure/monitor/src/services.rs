@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use skep_control::census::{Census, has_crashed, has_ended_with_host};
 use skep_control::pod_network::Services;
-use skep_model::explain::{Finding, Topic};
-use skep_model::node::{Node, NodeState};
-use skep_model::overview::{Health, HealthState, ServiceRow, ServiceRowMode, Tone};
-use skep_model::service::{Mode, PortConfig, Protocol, Service, UpdateState};
-use skep_model::stack::Stack;
-use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
+use skep_model::deploys::stack::Stack;
+use skep_model::monitoring::explain::{Finding, Topic};
+use skep_model::monitoring::overview::{Health, HealthState, ServiceRow, ServiceRowMode, Tone};
+use skep_model::nodes::node::{Node, NodeState};
+use skep_model::services::service::{Mode, PortConfig, Protocol, Service, UpdateState};
+use skep_model::services::task::{Task, TaskSpec, TaskState, TaskStatus};
 
-use skep_model::volume::{Volume, mounts};
-use skep_model::workload::{JobOutcome, JobRecord};
+use skep_model::data::volume::{Volume, mounts};
+use skep_model::kubernetes::workload::{JobOutcome, JobRecord};
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 

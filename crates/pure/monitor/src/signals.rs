@@ -16,8 +16,8 @@ pub mod way_in;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_model::monitoring::signals::{SignalReport, Signals};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::signals::{SignalReport, Signals};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Format, View};
 

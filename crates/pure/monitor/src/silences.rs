@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::alerts::{ALL_ALERTS, Problems, Silence};
-use skep_model::node::Node;
-use skep_model::timeline::RETENTION;
-use skep_model::volume::Volume;
+use skep_model::data::volume::Volume;
+use skep_model::monitoring::alerts::{ALL_ALERTS, Problems, Silence};
+use skep_model::monitoring::timeline::RETENTION;
+use skep_model::nodes::node::Node;
 use skep_store::View;
 
 /// Refuses a subject that names nothing, because a mistyped one would silence nothing.

@@ -12,12 +12,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Timestamp;
-use skep_model::overview::{GitRow, Health, HealthState, PreviewList, PreviewRow, ServiceRow, StackRow, Tone};
+use skep_model::deploys::stack::git::GitSource;
+use skep_model::deploys::stack::previews::{Preview, PreviewRules, split};
+use skep_model::deploys::stack::{Content, Gate, Origin, Revision, Stack};
+use skep_model::monitoring::overview::{
+    GitRow, Health, HealthState, PreviewList, PreviewRow, ServiceRow, StackRow, Tone,
+};
 use skep_model::resource::Stored;
-use skep_model::service::Service;
-use skep_model::stack::git::GitSource;
-use skep_model::stack::previews::{Preview, PreviewRules, split};
-use skep_model::stack::{Content, Gate, Origin, Revision, Stack};
+use skep_model::services::service::Service;
 use skep_store::View;
 
 pub use self::detail::detail;
@@ -194,7 +196,7 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
     let branch =
         git.filter(|git| !git.error.is_empty()).map(|git| health(HealthState::Behind, Tone::Warning, &git.error));
     let build = git.filter(|git| !git.building.is_empty()).map(|git| {
-        let commit = skep_model::stack::git::short(&git.building);
+        let commit = skep_model::deploys::stack::git::short(&git.building);
         health(
             HealthState::Building,
             Tone::Busy,

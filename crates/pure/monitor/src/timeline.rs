@@ -4,8 +4,8 @@ mod crashes;
 pub mod entries;
 mod query;
 
-use skep_model::overview::Tone;
-use skep_model::timeline::{EntryKind, TimelineEntry};
+use skep_model::monitoring::overview::Tone;
+use skep_model::monitoring::timeline::{EntryKind, TimelineEntry};
 
 pub use self::crashes::{Crash, Crashes};
 pub use self::query::Query;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use skep_control::visits::Sites;
-use skep_model::overview::{Rows, TrafficRow};
-use skep_model::usage::{RequestCounts, Usage};
+use skep_model::monitoring::overview::{Rows, TrafficRow};
+use skep_model::monitoring::usage::{RequestCounts, Usage};
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 

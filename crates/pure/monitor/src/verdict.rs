@@ -6,11 +6,11 @@ use std::time::Duration;
 use skep_control::census::{Census, start_allowance};
 use skep_control::visits::Sites;
 use skep_model::Timestamp;
-use skep_model::automation::scale::Scale;
-use skep_model::certificate::Certificate;
-use skep_model::overview::{Health, HealthState, Tone};
-use skep_model::service::Service;
-use skep_model::verdict::FaultSeverity;
+use skep_model::deploys::automation::scale::Scale;
+use skep_model::monitoring::overview::{Health, HealthState, Tone};
+use skep_model::monitoring::verdict::FaultSeverity;
+use skep_model::routing::certificate::Certificate;
+use skep_model::services::service::Service;
 use skep_store::View;
 
 use crate::signals::{self, table::Subject};

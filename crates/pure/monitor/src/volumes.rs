@@ -14,17 +14,17 @@ use std::collections::BTreeMap;
 
 use skep_access::EarlierState;
 use skep_control::volumes::{User, obstacle, plan_drain, users};
-use skep_model::backup::TargetSlot;
-use skep_model::node::{Node, NodeState};
-use skep_model::overview::{
+use skep_model::data::backup::TargetSlot;
+use skep_model::data::volume::replication::{BlockCopy, CopyContent};
+use skep_model::data::volume::{Home, Origin, Volume, mounts};
+use skep_model::monitoring::overview::{
     BackupRow, CopyRow, CopyState, DrainPreview, DrainedVolume, StandbyRow, StateRow, VolumeRow, VolumeState,
     VolumeUser,
 };
+use skep_model::nodes::node::{Node, NodeState};
 use skep_model::resource::Stored;
-use skep_model::service::{Mode, Service};
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::replication::{BlockCopy, CopyContent};
-use skep_model::volume::{Home, Origin, Volume, mounts};
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
 

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use skep_model::anywhere::{HostNumber, PathKind};
+use skep_model::networking::anywhere::{HostNumber, PathKind};
 
 /// Period of [`crate::Paths::tick`], at which an unanswered ping is repeated.
 pub const TICK: Duration = Duration::from_millis(500);

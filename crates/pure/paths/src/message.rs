@@ -10,7 +10,7 @@
 
 use std::net::SocketAddrV4;
 
-use skep_model::anywhere::HostNumber;
+use skep_model::networking::anywhere::HostNumber;
 
 /// Limit of the addresses in a message. A swarm has up to seven managers, and each may see another one.
 pub(crate) const MAX_ADDRESSES: usize = 7;

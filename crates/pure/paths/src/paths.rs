@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use skep_model::anywhere::{HostNumber, HostPaths, PathKind, PathPlan, PeerPath, TunnelHost, is_candidate};
+use skep_model::networking::anywhere::{HostNumber, HostPaths, PathKind, PathPlan, PeerPath, TunnelHost, is_candidate};
 
 use crate::candidate::{Candidate, Route};
 use crate::message::Message;

@@ -5,7 +5,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::anywhere::{PathKind, TunnelHost};
+use skep_model::networking::anywhere::{PathKind, TunnelHost};
 
 use crate::candidate::{Candidate, Route};
 

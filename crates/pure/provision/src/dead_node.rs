@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::overview::{VolumeRow, VolumeState};
+use skep_model::monitoring::overview::{VolumeRow, VolumeState};
 
 /// Returns a line for each volume whose data was on the node, with the command that brings it back or gives it up.
 pub fn volume_steps(volumes: &[VolumeRow], node_id: &str) -> Vec<String> {
@@ -37,7 +37,7 @@ pub fn dns_step<'a>(urls: impl Iterator<Item = &'a String>, hostname: &str) -> O
 
 #[cfg(test)]
 mod tests {
-    use skep_model::overview::{BackupRow, StandbyRow};
+    use skep_model::monitoring::overview::{BackupRow, StandbyRow};
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use skep_model::encryption::is_public;
+use skep_model::networking::encryption::is_public;
 
 use crate::json::{items, text};
 use crate::release::Format;

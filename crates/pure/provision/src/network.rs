@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use skep_model::doctor::Finding;
-use skep_model::encryption::is_public;
-use skep_model::volume::replication;
+use skep_model::data::volume::replication;
+use skep_model::networking::doctor::Finding;
+use skep_model::networking::encryption::is_public;
 
 use crate::host::{Facts, Firewall};
 use crate::provider;

@@ -12,8 +12,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use skep_model::doctor::Finding;
-use skep_model::encryption::is_public;
+use skep_model::networking::doctor::Finding;
+use skep_model::networking::encryption::is_public;
 
 use crate::host::Facts;
 use crate::json::text;

@@ -2,7 +2,7 @@
 //!
 //! The scripts run in a folder in which the file has the name of [`Format::staged_name`].
 
-use skep_model::node::normal_architecture;
+use skep_model::nodes::node::normal_architecture;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {

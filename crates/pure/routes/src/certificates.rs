@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::certificate::{EAST_WEST_ISSUER, LOCAL_ISSUER};
-use skep_model::proxy::HOSTS_LABEL;
-use skep_model::secret::Secret;
+use skep_model::containers::secret::Secret;
+use skep_model::routing::certificate::{EAST_WEST_ISSUER, LOCAL_ISSUER};
+use skep_model::routing::proxy::HOSTS_LABEL;
 
 use crate::config::Config;
 use crate::rule::covers;

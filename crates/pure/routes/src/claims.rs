@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
-use skep_model::proxy::RoutedService;
-use skep_model::service::ServiceSpec;
+use skep_model::routing::proxy::RoutedService;
+use skep_model::services::service::ServiceSpec;
 
 use crate::options::Options;
 use crate::rule::{Rule, Scope};

@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use skep_model::Labels;
-use skep_model::proxy::RoutedContainer;
-use skep_model::service::ServiceSpec;
+use skep_model::routing::proxy::RoutedContainer;
+use skep_model::services::service::ServiceSpec;
 
 use crate::settings::Settings;
 use crate::{default_rule, selection};
@@ -14,7 +14,7 @@ const PROJECT_LABEL: &str = "com.docker.compose.project";
 /// Whether a container with these labels has routes under any settings.
 pub fn may_have_routes(labels: &Labels) -> bool {
     labels.iter().any(|(key, value)| {
-        key.starts_with(skep_model::proxy::HTTP_LABEL)
+        key.starts_with(skep_model::routing::proxy::HTTP_LABEL)
             || selection::is_traefik_label(key)
             || (key.eq_ignore_ascii_case("traefik.enable") && value.eq_ignore_ascii_case("true"))
     })

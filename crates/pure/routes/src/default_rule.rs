@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use skep_model::Labels;
-use skep_model::template::{Scope, expand};
+use skep_model::services::template::{Scope, expand};
 
 use crate::Result;
 

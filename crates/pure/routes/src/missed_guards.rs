@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::proxy::{HTTP_LABEL, RoutedService};
-use skep_model::service::ServiceSpec;
+use skep_model::routing::proxy::{HTTP_LABEL, RoutedService};
+use skep_model::services::service::ServiceSpec;
 use skep_model::{Labels, NetworkId};
 
 use crate::claims::Claims;

@@ -8,7 +8,7 @@ use skep_model::kubernetes::calls::{
     CallCondition, CallGuard, CallPattern, CallTest, PodCall, PodEndpoints, account_of,
 };
 use skep_model::kubernetes::policies::{AllowedPeers, PortSpan};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 use crate::{header, path};
 

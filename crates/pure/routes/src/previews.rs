@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Labels;
-use skep_model::proxy::HTTP_LABEL;
-use skep_model::service::ServiceSpec;
+use skep_model::routing::proxy::HTTP_LABEL;
+use skep_model::services::service::ServiceSpec;
 
 use crate::rule::Rule;
 use crate::selection::route_definitions;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use skep_model::Labels;
-use skep_model::certificate_request::KeyType;
+use skep_model::routing::certificate_request::KeyType;
 
 use crate::options::Options;
 use crate::{Files, Result};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use http::HeaderName;
 use http::request::Parts;
 use ipnet::IpNet;
-use skep_model::route_set::{HostMatch, HostRoute, PathMatch, ValueMatch};
+use skep_model::kubernetes::route_set::{HostMatch, HostRoute, PathMatch, ValueMatch};
 
 use crate::Result;
 use crate::expression::{Call, Expression};

@@ -3,11 +3,11 @@
 
 use http::Uri;
 use skep_model::Labels;
-use skep_model::backup::LOADER_LABEL;
-use skep_model::other_proxy::{OtherProxy, is_label_of_a_proxy};
-use skep_model::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
-use skep_model::service::ServiceSpec;
-use skep_model::traffic::ALLOW_FROM_LABEL;
+use skep_model::data::backup::LOADER_LABEL;
+use skep_model::networking::traffic::ALLOW_FROM_LABEL;
+use skep_model::routing::other_proxy::{OtherProxy, is_label_of_a_proxy};
+use skep_model::routing::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
+use skep_model::services::service::ServiceSpec;
 
 use crate::default_rule;
 use crate::settings::Settings;

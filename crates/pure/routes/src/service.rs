@@ -31,7 +31,7 @@ pub struct Balancer {
     /// True if the `Host` header is replaced by the server's address (`passHostHeader=false`).
     pub replaces_host: bool,
     pub sticky: Option<Sticky>,
-    /// See [`skep_model::route_set::HostRoute::hash_by`].
+    /// See [`skep_model::kubernetes::route_set::HostRoute::hash_by`].
     pub hash_by: Option<String>,
 }
 
@@ -47,7 +47,7 @@ pub struct Server {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Location {
-    /// All tasks of a swarm service, by its name in [`skep_model::proxy::Endpoints::pools`].
+    /// All tasks of a swarm service, by its name in [`skep_model::routing::proxy::Endpoints::pools`].
     Pool(String),
     /// A name or an address outside the swarm.
     Host(String),
@@ -63,7 +63,7 @@ pub enum Scheme {
     ToPeer,
     /// East-west: plain HTTP from the proxy on the task's host to the task that the calling proxy chose.
     FromPeer,
-    /// See [`skep_model::route_set::BackendProtocol::AsClient`].
+    /// See [`skep_model::kubernetes::route_set::BackendProtocol::AsClient`].
     AsClient,
     /// From the proxy on a pod's host to the pod, once its policies have allowed the call.
     ToLocalPod,

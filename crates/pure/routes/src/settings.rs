@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use skep_model::Labels;
-use skep_model::take_over::{self, Stage};
+use skep_model::routing::take_over::{self, Stage};
 
 use crate::access_log::Selection;
 use crate::expression::{Call, Expression};

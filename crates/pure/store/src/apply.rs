@@ -7,14 +7,14 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::assignment::TaskReport;
-use skep_model::cluster::Cluster;
 use skep_model::error::RpcCode;
-use skep_model::node::{Node, NodeSpec, Role};
-use skep_model::proxy::ProxySettings;
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Node, NodeSpec, Role};
 use skep_model::resource::{ONLY, Owner, ResourceKey};
-use skep_model::service::{Endpoint, JobStatus, Service, ServiceSpec, UpdateStatus};
-use skep_model::task::{NetworkAttachment, RestartPolicy, TaskSpec, TaskState};
+use skep_model::routing::proxy::ProxySettings;
+use skep_model::services::service::{Endpoint, JobStatus, Service, ServiceSpec, UpdateStatus};
+use skep_model::services::task::{NetworkAttachment, RestartPolicy, TaskSpec, TaskState};
+use skep_model::worker::assignment::TaskReport;
 use skep_model::{Meta, NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::Store;

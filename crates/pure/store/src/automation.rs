@@ -3,15 +3,15 @@
 
 use std::borrow::Cow;
 
-use skep_model::automation::canary::{Trial, TrialVerdict};
-use skep_model::automation::cron::{Cron, Timetable};
-use skep_model::automation::images::ImageStage;
-use skep_model::automation::scale::Scale;
-use skep_model::automation::{AutomationRecord, Policy, other_tools};
+use skep_model::admin::settings::{OTHER_TOOLS, Settings};
+use skep_model::deploys::automation::canary::{Trial, TrialVerdict};
+use skep_model::deploys::automation::cron::{Cron, Timetable};
+use skep_model::deploys::automation::images::ImageStage;
+use skep_model::deploys::automation::scale::Scale;
+use skep_model::deploys::automation::{AutomationRecord, Policy, other_tools};
 use skep_model::resource::{ONLY, Owner, Resource};
-use skep_model::service::{JobStatus, Mode, Service, ServiceSpec, UpdateState, UpdateStatus};
-use skep_model::settings::{OTHER_TOOLS, Settings};
-use skep_model::task::RestartCondition;
+use skep_model::services::service::{JobStatus, Mode, Service, ServiceSpec, UpdateState, UpdateStatus};
+use skep_model::services::task::RestartCondition;
 use skep_model::{Labels, ServiceId, Timestamp};
 
 use crate::change::Change;

@@ -1,10 +1,10 @@
 //! Queries about backups in the store: the swarm's backup targets, the backup histories, and the swarm's name in a
 //! target.
 
-use skep_model::backup::{BackupHistory, BackupTarget, Lineage, Protection, Recovery, TargetSlot};
+use skep_model::data::backup::{BackupHistory, BackupTarget, Lineage, Protection, Recovery, TargetSlot};
+use skep_model::data::volume::Volume;
 use skep_model::resource::{ONLY, Owner, Resource, ResourceKey, Stored};
-use skep_model::storage::is_within;
-use skep_model::volume::Volume;
+use skep_model::services::storage::is_within;
 
 use crate::{Change, Format, View};
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use skep_model::containers::secret::Blob;
+use skep_model::containers::shipped::Shipped;
 use skep_model::resource::ResourceKey;
-use skep_model::secret::Blob;
-use skep_model::shipped::Shipped;
-use skep_model::task::TaskSpec;
+use skep_model::services::task::TaskSpec;
 use skep_model::{ConfigId, SecretId};
 
 use crate::event::Object;

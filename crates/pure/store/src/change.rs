@@ -8,15 +8,15 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use skep_model::assignment::TaskReport;
-use skep_model::cluster::{Cluster, ClusterSpec, GossipKey, JoinTokens, LimitedToken, RootCa, UnlockKey};
-use skep_model::generic::GenericResource;
-use skep_model::network::{Attachment, Network, NetworkAllocation};
-use skep_model::node::{ManagerInfo, Node, NodeDescription, NodeSpec, NodeStatus, Role};
+use skep_model::containers::secret::{Config, Secret, SecretBytes};
+use skep_model::networking::network::{Attachment, Network, NetworkAllocation};
+use skep_model::nodes::cluster::{Cluster, ClusterSpec, GossipKey, JoinTokens, LimitedToken, RootCa, UnlockKey};
+use skep_model::nodes::generic::GenericResource;
+use skep_model::nodes::node::{ManagerInfo, Node, NodeDescription, NodeSpec, NodeStatus, Role};
 use skep_model::resource::{Resource, ResourceKey};
-use skep_model::secret::{Config, Secret, SecretBytes};
-use skep_model::service::{Endpoint, Service, ServiceSpec, UpdateStatus};
-use skep_model::task::{NetworkAttachment, TaskState, TaskStatus};
+use skep_model::services::service::{Endpoint, Service, ServiceSpec, UpdateStatus};
+use skep_model::services::task::{NetworkAttachment, TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_model::{
     ConfigId, ContainerId, JoinTokenId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp,
 };

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use skep_model::node::Node;
-use skep_model::service::Service;
+use skep_model::nodes::node::Node;
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_model::shared_map::SharedMap;
-use skep_model::task::Task;
 use skep_model::{NodeId, ServiceId, TaskId};
 
 use crate::View;

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use skep_model::cluster::{Cluster, LimitedToken};
-use skep_model::network::Network;
-use skep_model::node::Node;
+use skep_model::containers::secret::{Config, Secret};
+use skep_model::networking::network::Network;
+use skep_model::nodes::cluster::{Cluster, LimitedToken};
+use skep_model::nodes::node::Node;
 use skep_model::resource::Resource;
-use skep_model::secret::{Config, Secret};
-use skep_model::service::Service;
-use skep_model::task::Task;
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_model::{NetworkId, NodeId, ServiceId, Timestamp};
 
 use crate::change::Batch;

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_model::Timestamp;
-use skep_model::cluster::Cluster;
-use skep_model::network::Network;
-use skep_model::node::{Availability, Node, NodeState, Role};
+use skep_model::containers::secret::{Config, Secret};
+use skep_model::networking::network::Network;
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Availability, Node, NodeState, Role};
 use skep_model::resource::{Kind, Resource};
-use skep_model::secret::{Config, Secret};
-use skep_model::service::{Mode, Service, UpdateState};
-use skep_model::task::Task;
+use skep_model::services::service::{Mode, Service, UpdateState};
+use skep_model::services::task::Task;
 
 use crate::change::ObjectKey;
 

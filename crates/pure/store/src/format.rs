@@ -16,7 +16,7 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 use skep_model::resource::KIND_FORMATS;
 
 pub(crate) use scan::needed;

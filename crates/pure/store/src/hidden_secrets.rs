@@ -4,13 +4,13 @@
 //! A *record* is a secret named `skep:KIND:NAME` with the spec as JSON. The proxy's secrets are named
 //! `skep-proxy-PURPOSE-ID` and have their purpose and subject in labels.
 
-use skep_model::access::{Account, EndedSession, SessionKey, Token};
-use skep_model::alerts::SentAlerts;
-use skep_model::certificate::{Certificate, Challenge, FailedOrder, Issuance, Issued, Signer};
-use skep_model::proxy::{ProxySettings, Purpose};
+use skep_model::admin::access::{Account, EndedSession, SessionKey, Token};
+use skep_model::admin::settings::Settings;
+use skep_model::containers::secret::{Secret, SecretBytes};
+use skep_model::monitoring::alerts::SentAlerts;
 use skep_model::resource::{Body, Kind, Resource, ResourceKey};
-use skep_model::secret::{Secret, SecretBytes};
-use skep_model::settings::Settings;
+use skep_model::routing::certificate::{Certificate, Challenge, FailedOrder, Issuance, Issued, Signer};
+use skep_model::routing::proxy::{ProxySettings, Purpose};
 use skep_model::{Labels, Meta, SecretId, Timestamp};
 
 const RECORD_PREFIX: &str = "skep:";

@@ -1,8 +1,8 @@
 //! Collects the secret values that a task's programs could print, so that they can be hidden in quoted output.
 
-use skep_model::data_set::DataSet;
-use skep_model::mask::Mask;
-use skep_model::task::TaskSpec;
+use skep_model::kubernetes::data_set::DataSet;
+use skep_model::services::task::TaskSpec;
+use skep_model::worker::mask::Mask;
 
 use crate::View;
 

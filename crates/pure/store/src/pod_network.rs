@@ -7,9 +7,9 @@ use std::sync::Arc;
 use skep_model::kubernetes::policies::NetworkPolicy;
 use skep_model::kubernetes::rbac::AccountKey;
 use skep_model::kubernetes::services::{ClusterService, POD_NETWORK, service_addresses};
-use skep_model::network::Network;
+use skep_model::networking::network::Network;
 use skep_model::resource::ONLY;
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 use crate::view::View;
 

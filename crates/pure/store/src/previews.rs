@@ -2,10 +2,10 @@
 //! which roles have access to it.
 
 use skep_model::STACK_LABEL;
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
+use skep_model::deploys::stack::previews::{ALL, Preview, PreviewIdentity, PreviewRules, split, stack_name};
 use skep_model::resource::Stored;
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::stack::previews::{ALL, Preview, PreviewIdentity, PreviewRules, split, stack_name};
+use skep_model::services::service::{Service, ServiceSpec};
 
 use crate::view::View;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::node::{Node, NodeState, Role};
+use skep_model::nodes::node::{Node, NodeState, Role};
 
 use crate::View;
 use crate::format::{Format, Needs, Reader, may_write};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use skep_model::Meta;
+use skep_model::admin::settings::Settings;
+use skep_model::monitoring::verdict::SiteVerdict;
 use skep_model::resource::{Kind, ONLY, Resource, ResourceKey, Stored};
-use skep_model::settings::Settings;
-use skep_model::verdict::SiteVerdict;
 
 use crate::change::Change;
 use crate::view::View;

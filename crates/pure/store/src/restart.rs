@@ -2,7 +2,7 @@
 //! must reset neither a restart policy nor what was learned about a node.
 
 use serde::{Deserialize, Serialize};
-use skep_model::task::Task;
+use skep_model::services::task::Task;
 use skep_model::{NodeId, ServiceId, Timestamp};
 
 /// A replicated service's slot, or a global service's node.

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::reference::Reference;
-use skep_model::registry_login::RegistryLogin;
+use skep_model::containers::reference::Reference;
+use skep_model::containers::registry_login::RegistryLogin;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::stack::chores::{OneOffRun, ServiceStop};
+use skep_model::deploys::stack::previews::{ALL, stack_name};
+use skep_model::deploys::stack::variables::{KeptVariables, Variables};
+use skep_model::deploys::stack::{Origin, Outcome, Phase, Revision, Stack};
 use skep_model::resource::{Owner, Resource, ResourceKey, Stored};
-use skep_model::secret::SecretBytes;
-use skep_model::service::Service;
-use skep_model::stack::chores::{OneOffRun, ServiceStop};
-use skep_model::stack::previews::{ALL, stack_name};
-use skep_model::stack::variables::{KeptVariables, Variables};
-use skep_model::stack::{Origin, Outcome, Phase, Revision, Stack};
+use skep_model::services::service::Service;
 use skep_model::{STACK_LABEL, ServiceId};
 
 use crate::change::Change;

@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use skep_model::cluster::Cluster;
-use skep_model::network::Network;
-use skep_model::node::{Node, NodeState};
+use skep_model::networking::network::Network;
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Node, NodeState};
 use skep_model::resource::{Resource, ResourceKey};
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskState};
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 
 use crate::address::AddressOwner;

@@ -1,12 +1,16 @@
 //! Tests of what `apply` accepts, refuses and reports, and of properties that always hold.
 
-use skep_model::assignment::TaskReport;
-use skep_model::cluster::{Cluster, JoinTokens, RootCa};
-use skep_model::network::{Attachment, Network, NetworkAllocation, NetworkSpec};
-use skep_model::node::{Availability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role};
-use skep_model::secret::{Secret, SecretBytes};
-use skep_model::service::{EndpointSpec, Mode, NetworkAttachmentConfig, PortConfig, PublishMode, Service, ServiceSpec};
-use skep_model::task::{FileTarget, NetworkAttachment, SecretReference, TaskState, TaskStatus};
+use skep_model::containers::secret::{Secret, SecretBytes};
+use skep_model::networking::network::{Attachment, Network, NetworkAllocation, NetworkSpec};
+use skep_model::nodes::cluster::{Cluster, JoinTokens, RootCa};
+use skep_model::nodes::node::{
+    Availability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role,
+};
+use skep_model::services::service::{
+    EndpointSpec, Mode, NetworkAttachmentConfig, PortConfig, PublishMode, Service, ServiceSpec,
+};
+use skep_model::services::task::{FileTarget, NetworkAttachment, SecretReference, TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_model::{ErrorKind, Labels, Meta, NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::{Action, AddressOwner, Batch, Change, NewTask, ObjectKey, Refused, Request, Store};
@@ -262,8 +266,8 @@ fn only_a_new_template_raises_the_spec_version_and_a_rollback_brings_the_old_one
     assert_eq!(log.store.read().find_service("s1").unwrap().spec_version, 1, "credentials make no new tasks");
     log.ok(set("nginx:2", None));
     assert_eq!(log.store.read().find_service("s1").unwrap().spec_version, 3);
-    let status = skep_model::service::UpdateStatus {
-        state: skep_model::service::UpdateState::RollbackStarted,
+    let status = skep_model::services::service::UpdateStatus {
+        state: skep_model::services::service::UpdateState::RollbackStarted,
         started_at: Timestamp::ZERO,
         completed_at: None,
         message: String::new(),

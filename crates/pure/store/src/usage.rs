@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use skep_model::containers::secret::Blob;
 use skep_model::error::RpcCode;
-use skep_model::network::HOST_NETWORKS;
-use skep_model::node::NodeState;
-use skep_model::secret::Blob;
-use skep_model::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
-use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_model::networking::network::HOST_NETWORKS;
+use skep_model::nodes::node::NodeState;
+use skep_model::services::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
+use skep_model::services::task::{Task, TaskSpec, TaskState};
 use skep_model::{ConfigId, NetworkId, SecretId, ServiceId};
 
 use crate::address::AddressOwner;

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::secret::{Blob, Config, Secret, VersionOrigin};
-use skep_model::service::Service;
-use skep_model::stack::Stack;
-use skep_model::task::TaskSpec;
+use skep_model::containers::secret::{Blob, Config, Secret, VersionOrigin};
+use skep_model::deploys::stack::Stack;
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskSpec;
 
 use crate::blobs::BlobId;
 use crate::view::{View, folded};

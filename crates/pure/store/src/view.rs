@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use skep_model::cluster::{Cluster, LimitedToken};
-use skep_model::network::{INGRESS_NETWORK_NAME, Network};
-use skep_model::node::Node;
+use skep_model::containers::secret::{Blob, Config, Secret};
+use skep_model::networking::network::{INGRESS_NETWORK_NAME, Network};
+use skep_model::nodes::cluster::{Cluster, LimitedToken};
+use skep_model::nodes::node::Node;
 use skep_model::resource::{Resource, ResourceKey};
-use skep_model::secret::{Blob, Config, Secret};
-use skep_model::service::Service;
-use skep_model::task::Task;
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_model::{ConfigId, JoinTokenId, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 use crate::address::Addresses;

@@ -1,9 +1,9 @@
 //! Reads the state of Kubernetes workloads and their pods.
 
+use skep_model::kubernetes::workload::{PodEdit, WorkloadProgress};
 use skep_model::resource::{Owner, Resource};
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::task::Task;
-use skep_model::workload::{PodEdit, WorkloadProgress};
+use skep_model::services::service::{Service, ServiceSpec};
+use skep_model::services::task::Task;
 use skep_model::{Labels, ServiceId};
 
 use crate::change::Change;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use skep_model::Labels;
-use skep_model::take_over::ImportedCertificate;
+use skep_model::routing::take_over::ImportedCertificate;
 use skep_routes::settings::Resolver;
 
 use crate::{Installation, Plan, Stop, names, take_section};

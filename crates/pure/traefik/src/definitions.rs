@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::Labels;
-use skep_model::proxy::Purpose;
+use skep_model::routing::proxy::Purpose;
 use skep_routes::selection::is_traefik_label;
 
 use crate::options::object_of;

@@ -22,8 +22,8 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 use skep_model::Labels;
-use skep_model::proxy::Purpose;
-use skep_model::take_over::{self, ImportedCertificate, Stage};
+use skep_model::routing::proxy::Purpose;
+use skep_model::routing::take_over::{self, ImportedCertificate, Stage};
 
 /// A Traefik as its container shows it.
 #[derive(Clone, Default)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use skep_model::Labels;
-use skep_model::proxy::Purpose;
+use skep_model::routing::proxy::Purpose;
 use skep_routes::settings::key_of;
 use skep_routes::unneeded;
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_model::Labels;
-use skep_model::template::{Scope, expand};
+use skep_model::services::template::{Scope, expand};
 
 use crate::{Installation, Report, Stop, document};
 

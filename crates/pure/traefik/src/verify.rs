@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use skep_model::Labels;
-use skep_model::proxy::RouterStatus;
-use skep_model::take_over::{Probe, ProbeAnswer};
+use skep_model::routing::proxy::RouterStatus;
+use skep_model::routing::take_over::{Probe, ProbeAnswer};
 use skep_routes::rule::Rule;
 
 /// Limit of requests in one round.

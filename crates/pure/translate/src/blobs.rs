@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use skep_compose::{FileError, Kind, Node};
-use skep_model::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretBytes, TEMPLATING_GOLANG};
-use skep_model::stack::request::{BlobRequest, StackRequest};
-use skep_model::task::FileTarget;
-use skep_model::validate;
+use skep_model::containers::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretBytes, TEMPLATING_GOLANG};
+use skep_model::deploys::stack::request::{BlobRequest, StackRequest};
+use skep_model::deploys::validate;
+use skep_model::services::task::FileTarget;
 
 use crate::input::{Input, Result, Service};
 use crate::names;

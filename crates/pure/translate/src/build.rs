@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use skep_compose::{FileError, Kind, Node, Position, path};
 use skep_model::Labels;
-use skep_model::container::Ulimit;
-use skep_model::reference::Reference;
-use skep_model::secret::SecretBytes;
-use skep_model::stack::request::{Built, Pull, ServiceRequest};
+use skep_model::containers::container::Ulimit;
+use skep_model::containers::reference::Reference;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::stack::request::{Built, Pull, ServiceRequest};
 
 use crate::input::{Input, Result, Service};
 use crate::source::recipe;

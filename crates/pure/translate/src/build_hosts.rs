@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::images::BuildHost;
-use skep_model::task::Placement;
+use skep_model::services::task::Placement;
+use skep_model::worker::images::BuildHost;
 
 use crate::{Build, Bundle, Context, Translation};
 

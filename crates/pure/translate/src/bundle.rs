@@ -6,11 +6,11 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use skep_compose::{Options, path};
-use skep_model::stack::Source;
-use skep_model::stack::chores::RunRequest;
-use skep_model::stack::previews::PreviewIdentity;
-use skep_model::stack::request::ArchiveRequest;
-use skep_model::stack::variables::Variables;
+use skep_model::deploys::stack::Source;
+use skep_model::deploys::stack::chores::RunRequest;
+use skep_model::deploys::stack::previews::PreviewIdentity;
+use skep_model::deploys::stack::request::ArchiveRequest;
+use skep_model::deploys::stack::variables::Variables;
 
 use crate::history::History;
 

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use skep_compose::Node;
-use skep_model::container::{HealthConfig, LOG_DRIVERS};
-use skep_model::dns::{invalid_name_server, is_name_server};
-use skep_model::other_proxy::is_label_of_a_proxy;
-use skep_model::service::ServiceSpec;
-use skep_model::task::{ContainerSpec, DnsConfig, LogDriver};
+use skep_model::containers::container::{HealthConfig, LOG_DRIVERS};
+use skep_model::networking::dns::{invalid_name_server, is_name_server};
+use skep_model::routing::other_proxy::is_label_of_a_proxy;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{ContainerSpec, DnsConfig, LogDriver};
 use skep_model::{Labels, labels};
 
 use crate::input::{Input, Result, Service};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::stack::tree::Tree;
+use skep_model::deploys::stack::tree::Tree;
 
 use crate::names;
 

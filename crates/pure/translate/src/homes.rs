@@ -1,19 +1,19 @@
 //! Adds the labels that keep tasks on the node with their data, because a Compose file assumes a single host.
 //!
 //! Services already run on the node that holds their named volumes. The labels extend this to the replicas of one
-//! service and to bind mounts: see [`skep_model::volume::mounts`].
+//! service and to bind mounts: see [`skep_model::data::volume::mounts`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_compose::Node;
-use skep_model::path::clean;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::storage::data_folder;
-use skep_model::task::{Mount, MountKind};
-use skep_model::volume::database;
-use skep_model::volume::mounts::{
+use skep_model::data::volume::database;
+use skep_model::data::volume::mounts::{
     FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL, follows_homes, host_path, is_homeless, is_node_scoped,
 };
+use skep_model::path::clean;
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::storage::data_folder;
+use skep_model::services::task::{Mount, MountKind};
 
 use crate::input::{Input, Service};
 use crate::values::string;

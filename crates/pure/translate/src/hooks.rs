@@ -1,7 +1,7 @@
 //! Translates the Compose keys `post_start` and `pre_stop`, which run commands in the service's own container.
 
 use skep_compose::Node;
-use skep_model::lifecycle::Hook;
+use skep_model::services::lifecycle::Hook;
 
 use crate::input::Service;
 use crate::values::{scalar, string, strings};

@@ -1,9 +1,9 @@
 //! Translates the Compose keys that concern a task's host: privileges, namespaces, devices and cgroup settings.
 
 use skep_compose::{Files, Node, path};
-use skep_model::container::{DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice};
-use skep_model::extras::{Extras, RUNTIMES};
-use skep_model::task::{AppArmor, Privileges, Seccomp};
+use skep_model::containers::container::{DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice};
+use skep_model::services::extras::{Extras, RUNTIMES};
+use skep_model::services::task::{AppArmor, Privileges, Seccomp};
 
 use crate::input::{Input, Result, Service};
 use crate::source::{Kept, Place};

@@ -50,8 +50,8 @@ mod volumes_from;
 use std::time::Duration;
 
 use skep_compose::{Files, Problem};
-use skep_model::stack::previews::PreviewIdentity;
-use skep_model::stack::variables::Variables;
+use skep_model::deploys::stack::previews::PreviewIdentity;
+use skep_model::deploys::stack::variables::Variables;
 
 pub use crate::build::{Build, Context};
 pub use crate::bundle::{Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES, ProjectRun};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_compose::Node;
-use skep_model::service::{FailureAction, Mode, UpdateConfig, UpdateOrder};
-use skep_model::stack::{Condition, Gate};
-use skep_model::task::{RestartCondition, RestartPolicy};
+use skep_model::deploys::stack::{Condition, Gate};
+use skep_model::services::service::{FailureAction, Mode, UpdateConfig, UpdateOrder};
+use skep_model::services::task::{RestartCondition, RestartPolicy};
 
 use crate::input::{Input, Result, Service};
 use crate::names;

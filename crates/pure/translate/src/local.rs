@@ -19,11 +19,11 @@ use std::cell::{Cell, LazyCell};
 use std::collections::BTreeMap;
 
 use skep_compose::{Node, path};
-use skep_model::secret::SecretBytes;
-use skep_model::shipped::{Entry, FileRules, FileTree, is_in};
-use skep_model::stack::request::{ArchiveRequest, FilesRequest};
-use skep_model::stack::tree::TreeRequest;
-use skep_model::task::{Mount, VolumeOptions};
+use skep_model::containers::secret::SecretBytes;
+use skep_model::containers::shipped::{Entry, FileRules, FileTree, is_in};
+use skep_model::deploys::stack::request::{ArchiveRequest, FilesRequest};
+use skep_model::deploys::stack::tree::TreeRequest;
+use skep_model::services::task::{Mount, VolumeOptions};
 
 use self::data::Data;
 use self::pack::Packing;

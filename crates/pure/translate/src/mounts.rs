@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_compose::Node;
-use skep_model::extras::volumes::anonymous;
 use skep_model::names::is_volume_name;
-use skep_model::task::{BindOptions, Mount, MountKind, TmpfsOptions, VolumeOptions};
+use skep_model::services::extras::volumes::anonymous;
+use skep_model::services::task::{BindOptions, Mount, MountKind, TmpfsOptions, VolumeOptions};
 
 use crate::input::{Input, Result, Service};
 use crate::local::{self, LocalFiles};

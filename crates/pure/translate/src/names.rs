@@ -1,8 +1,8 @@
 //! Names of a stack's objects. They are `STACK_name`, as with `docker stack deploy`, wherever a swarm allows that name.
 
 use sha2::{Digest as _, Sha256};
+use skep_model::deploys::validate::blob_name as check_blob_name;
 use skep_model::names::name as check_name;
-use skep_model::validate::blob_name as check_blob_name;
 
 /// Limit of the name of a service or a network.
 const MAX_NAME: usize = 63;
@@ -42,7 +42,7 @@ pub(crate) fn of_part(volume: &str, part: &str) -> String {
 /// The name of the image that a stack builds for a service.
 pub(crate) fn built_image(stack: &str, key: &str, tag: &str) -> String {
     let name = |component: &str| format!("skep.internal/{stack}/{component}:{tag}");
-    if name(key).parse::<skep_model::reference::Reference>().is_ok() {
+    if name(key).parse::<skep_model::containers::reference::Reference>().is_ok() {
         return name(key);
     }
     name(&with_hash(&replaced(&key.to_lowercase(), ""), key, MAX_NAME))

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use skep_compose::Node;
-use skep_model::network::{BRIDGE, HOST, HOST_NETWORKS, Ipv6Pool, NetworkSpec};
-use skep_model::service::{Mode, NetworkAttachmentConfig};
+use skep_model::networking::network::{BRIDGE, HOST, HOST_NETWORKS, Ipv6Pool, NetworkSpec};
+use skep_model::services::service::{Mode, NetworkAttachmentConfig};
 
 use crate::input::{Input, Result, Service};
 use crate::values::{given, int, scalar, string, string_map, strings};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::stack::variables::Variables;
+use skep_model::deploys::stack::variables::Variables;
 
 /// A placeholder is this, the name, and [`END`]. It has no character at which a command or a mount is split.
 const BEGIN: &str = "skep-secret-variable-";

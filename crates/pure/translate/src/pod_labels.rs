@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use skep_model::data::volume::mounts::FOLDERS_LABEL;
 use skep_model::labels::PREFIX;
-use skep_model::other_proxy::is_label_of_a_proxy;
-use skep_model::pod::labels::{INIT, SIDECARS, is_of_container};
-use skep_model::service::ServiceSpec;
-use skep_model::volume::mounts::FOLDERS_LABEL;
+use skep_model::routing::other_proxy::is_label_of_a_proxy;
+use skep_model::services::pod::labels::{INIT, SIDECARS, is_of_container};
+use skep_model::services::service::ServiceSpec;
 use skep_model::{Labels, STACK_LABEL};
 
 use crate::input::{Input, Result, Service};

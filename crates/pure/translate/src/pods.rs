@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use skep_compose::Node;
-use skep_model::lifecycle::{ContainerRole, Dependency, WaitUntil};
-use skep_model::service::{Mode, ServiceSpec, UpdateOrder};
-use skep_model::stack::Condition;
-use skep_model::stack::request::ServiceRequest;
+use skep_model::deploys::stack::Condition;
+use skep_model::deploys::stack::request::ServiceRequest;
+use skep_model::services::lifecycle::{ContainerRole, Dependency, WaitUntil};
+use skep_model::services::service::{Mode, ServiceSpec, UpdateOrder};
 
 use crate::input::{Input, Result, Service};
 use crate::pod_labels;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use skep_compose::Node;
-use skep_model::network::HOST;
-use skep_model::service::{EndpointSpec, PortConfig, Protocol, PublishMode, ResolutionMode};
+use skep_model::networking::network::HOST;
+use skep_model::services::service::{EndpointSpec, PortConfig, Protocol, PublishMode, ResolutionMode};
 
 use crate::input::{Input, Result, Service};
 use crate::values::{given, int, scalar, string};

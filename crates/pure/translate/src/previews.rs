@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_compose::{Entry, FileError, Files, Node, Problem, ProblemKind, Project, Tracking, path};
-use skep_model::extras::volumes::SLOT_SUFFIX;
-use skep_model::stack::Source;
-use skep_model::stack::previews::PreviewIdentity;
-use skep_model::stack::request::StackRequest;
-use skep_model::storage::data_folder;
-use skep_model::task::{Mount, MountKind};
+use skep_model::deploys::stack::Source;
+use skep_model::deploys::stack::previews::PreviewIdentity;
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::services::extras::volumes::SLOT_SUFFIX;
+use skep_model::services::storage::data_folder;
+use skep_model::services::task::{Mount, MountKind};
 
 use crate::bundle::Bundle;
 use crate::names;

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_compose::{Entry, FileError, Files, Kind, Tracking, follow_links, path};
-use skep_model::shipped::FileOwner;
+use skep_model::containers::shipped::FileOwner;
 
 use crate::bundle::{BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, STANDARD_INPUT};
 

@@ -1,9 +1,9 @@
 //! Translates the Compose keys for resource limits, reservations and placement.
 
 use skep_compose::Node;
-use skep_model::constraint::Constraint;
-use skep_model::generic::GenericResource;
-use skep_model::task::{Placement, Platform, ResourceRequirements, Resources};
+use skep_model::nodes::constraint::Constraint;
+use skep_model::nodes::generic::GenericResource;
+use skep_model::services::task::{Placement, Platform, ResourceRequirements, Resources};
 
 use crate::input::{Input, Result, Service};
 use crate::values::{given, int, scalar, string};

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_compose::{Node, Problem};
-use skep_model::stack::MAX_SERVICES;
-use skep_model::stack::request::{ServiceRequest, StackRequest};
-use skep_model::validate;
+use skep_model::deploys::stack::MAX_SERVICES;
+use skep_model::deploys::stack::request::{ServiceRequest, StackRequest};
+use skep_model::deploys::validate;
 
 use crate::build::{self, Build};
 use crate::bundle::Bundle;
@@ -140,7 +140,7 @@ fn check_service(input: &Input<'_>, service: &Service<'_>) -> Result<()> {
     let Err(invalid) = validate::service(spec) else { return Ok(()) };
     // A label may need a volume that only the image names. The swarm knows the image, and checks again.
     let mut with_volume = spec.clone();
-    skep_model::extras::volumes::add_of_image(&mut with_volume, input.stack(), &["/of-the-image".to_owned()]);
+    skep_model::services::extras::volumes::add_of_image(&mut with_volume, input.stack(), &["/of-the-image".to_owned()]);
     if validate::service(&with_volume).is_ok() {
         return Ok(());
     }
@@ -155,7 +155,7 @@ fn check_service(input: &Input<'_>, service: &Service<'_>) -> Result<()> {
 fn hide_variables(node: &Node, message: &mut String) {
     let value = scalar(node);
     if node.is_private && value.len() >= SHORTEST_HIDDEN {
-        *message = message.replace(&value, skep_model::stack::plan::HIDDEN);
+        *message = message.replace(&value, skep_model::deploys::stack::plan::HIDDEN);
     }
     for inner in node.items().iter().chain(node.entries().map(|(_, entry)| entry)) {
         hide_variables(inner, message);

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 use skep_compose::Node;
 use skep_model::STACK_LABEL;
-use skep_model::extras::Extras;
-use skep_model::lifecycle::ContainerRole;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::stack::request::{ServiceRequest, VolumesFrom};
-use skep_model::stack::{Condition, Gate};
-use skep_model::task::ContainerSpec;
-use skep_model::volume::mounts::SCOPE_LABEL;
+use skep_model::data::volume::mounts::SCOPE_LABEL;
+use skep_model::deploys::stack::request::{ServiceRequest, VolumesFrom};
+use skep_model::deploys::stack::{Condition, Gate};
+use skep_model::services::extras::Extras;
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::task::ContainerSpec;
 
 use crate::build::Images;
 use crate::input::{Input, Result, Service};
@@ -35,7 +35,7 @@ pub(crate) fn add<'a>(input: &Input<'a>, images: &Images, services: &mut Vec<Ser
             is_init |= step.flag("per_replica");
             copied_bytes += service.requested.files.iter().map(|files| local::size(&files.archive)).sum::<usize>();
             local::check_total(input, step, copied_bytes)?;
-            if jobs.len() == skep_model::stack::MAX_SERVICES {
+            if jobs.len() == skep_model::deploys::stack::MAX_SERVICES {
                 return Err(input.refuse(step, "the stack has too many steps: each counts as a service"));
             }
             let name = names::scoped(input.stack(), &format!("{}-pre-start-{}", service.key, index + 1));
@@ -58,7 +58,9 @@ fn job(
 ) -> Result<ServiceRequest> {
     let mut requested = service.requested.clone();
     let ServiceSpec { mut labels, mut task, mode, .. } = requested.spec;
-    labels.retain(|key, _| key == STACK_LABEL || key == SCOPE_LABEL || key == skep_model::user_namespace::LABEL);
+    labels.retain(|key, _| {
+        key == STACK_LABEL || key == SCOPE_LABEL || key == skep_model::containers::user_namespace::LABEL
+    });
     task.pod = None;
     let mode = if is_init { mode } else { Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 } };
     if is_init {
@@ -114,7 +116,7 @@ fn set_process(step: &Node, has_own_image: bool, container: &mut ContainerSpec) 
     container.hostname.clear();
     container.labels.retain(|key, _| key == STACK_LABEL);
     container.healthcheck =
-        Some(skep_model::container::HealthConfig { test: vec!["NONE".to_owned()], ..Default::default() });
+        Some(skep_model::containers::container::HealthConfig { test: vec!["NONE".to_owned()], ..Default::default() });
     let extras = container.extras.take().unwrap_or_default();
     container.extras = Extras {
         privileged: step.flag("privileged"),

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use serde_json::Value;
-use skep_model::template::{Scope, expand};
+use skep_model::services::template::{Scope, expand};
 
 /// An action that prints `{{`.
 const BRACES: &str = r#"{{"{{"}}"#;
@@ -67,7 +67,7 @@ fn is_template(text: &str) -> bool {
     expand(text, &scope).is_ok() && scope.has_read_field.get()
 }
 
-/// The fields and functions of `skep_model::template::Context`, with any label.
+/// The fields and functions of `skep_model::services::template::Context`, with any label.
 struct ProbeScope {
     has_read_field: Cell<bool>,
 }

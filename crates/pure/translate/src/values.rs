@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_compose::{Node, Value};
-use skep_model::container::Ulimit;
+use skep_model::containers::container::Ulimit;
 
 /// Returns a scalar as text.
 pub(crate) fn scalar(node: &Node) -> String {

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use skep_compose::{Files, Node, Problem};
-use skep_model::secret::{SecretBytes, TEMPLATING_GOLANG};
-use skep_model::stack::Source;
-use skep_model::stack::request::{BlobRequest, StackRequest};
-use skep_model::stack::variables::{SECRET_FOLDER, VariableChange, Variables};
-use skep_model::task::FileTarget;
+use skep_model::containers::secret::{SecretBytes, TEMPLATING_GOLANG};
+use skep_model::deploys::stack::Source;
+use skep_model::deploys::stack::request::{BlobRequest, StackRequest};
+use skep_model::deploys::stack::variables::{SECRET_FOLDER, VariableChange, Variables};
+use skep_model::services::task::FileTarget;
 use skep_model::text::nearest;
 
 use crate::build::Build;

@@ -2,12 +2,12 @@
 //! the node that holds these volumes.
 
 use skep_compose::Node;
-use skep_model::extras::volumes::is_mounted;
+use skep_model::data::volume::mounts::{REPLICAS_LABEL, follows_homes};
+use skep_model::deploys::stack::request::{ServiceRequest, VolumesFrom};
 use skep_model::path::clean;
-use skep_model::service::Mode;
-use skep_model::stack::request::{ServiceRequest, VolumesFrom};
-use skep_model::task::MountKind;
-use skep_model::volume::mounts::{REPLICAS_LABEL, follows_homes};
+use skep_model::services::extras::volumes::is_mounted;
+use skep_model::services::service::Mode;
+use skep_model::services::task::MountKind;
 
 use crate::input::{Input, Result, Service};
 use crate::local;

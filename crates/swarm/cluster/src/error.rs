@@ -127,8 +127,8 @@ impl NodeError {
     }
 }
 
-impl From<skep_model::validate::Invalid> for NodeError {
-    fn from(invalid: skep_model::validate::Invalid) -> Self {
+impl From<skep_model::deploys::validate::Invalid> for NodeError {
+    fn from(invalid: skep_model::deploys::validate::Invalid) -> Self {
         Self::Invalid(invalid.0)
     }
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
-use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
-use skep_model::cluster::{GossipKey, UnlockKey};
-use skep_model::images::HostImages;
-use skep_model::node::{Availability, NodeDescription, Role};
-use skep_model::sandbox::LocalNetworkSpec;
-use skep_model::volume::{HostVolumes, Marker};
+use skep_model::data::volume::{HostVolumes, Marker};
+use skep_model::nodes::cluster::{GossipKey, UnlockKey};
+use skep_model::nodes::node::{Availability, NodeDescription, Role};
+use skep_model::worker::assignment::{AssignmentChange, AssignmentSet, TaskReport};
+use skep_model::worker::images::HostImages;
+use skep_model::worker::sandbox::LocalNetworkSpec;
 use skep_model::{ClusterId, ContainerId, Labels, NetworkId, NodeId, ServiceId, SessionId, TaskId, Timestamp};
 use skep_store::Format;
 
@@ -130,7 +130,7 @@ pub enum Up {
     /// The host's answer to its orders about images, whole. Only for a leader that set [`Welcome::takes_images`].
     Images(Box<HostImages>),
     /// Sent only while the assignments have a meter, which no leader of an older release orders.
-    Load(skep_model::load::LoadReport),
+    Load(skep_model::routing::load::LoadReport),
 }
 
 #[derive(Serialize, Deserialize)]

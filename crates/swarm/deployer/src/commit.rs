@@ -7,8 +7,8 @@ use std::process::{Child, Stdio};
 use std::sync::Mutex;
 
 use skep_compose::{Entry, FileError, Files, Kind, Tracking, follow_links, path};
-use skep_model::seed::Fingerprint;
-use skep_model::stack::git::CommitFiles;
+use skep_model::data::seed::Fingerprint;
+use skep_model::deploys::stack::git::CommitFiles;
 use skep_node::NodeError;
 use skep_os::locked;
 

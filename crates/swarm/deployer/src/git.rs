@@ -15,8 +15,8 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
 use skep_access::git::may_connect;
-use skep_model::access::Role;
-use skep_model::stack::git::{GitAddress, GitDeployRequest, Transport};
+use skep_model::admin::access::Role;
+use skep_model::deploys::stack::git::{GitAddress, GitDeployRequest, Transport};
 use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_node::NodeError;
@@ -375,7 +375,7 @@ fn reason(errors: &str, private: &[String]) -> String {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use skep_model::secret::SecretBytes;
+    use skep_model::containers::secret::SecretBytes;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Writes the status of a followed branch.
 
 use skep_control::following::followed;
-use skep_model::stack::git::{GitSource, GitStatus};
+use skep_model::deploys::stack::git::{GitSource, GitStatus};
 use skep_node::{Node, NodeError};
 use skep_store::Refused;
 

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_access::{Caller, Intent, Selection};
 use skep_control::automation::images::{Step, after_look, after_outage, backing_up, next, postponed, retry_at};
+use skep_model::containers::reference::Reference;
 use skep_model::error::sentence;
-use skep_model::reference::Reference;
-use skep_model::service::Service;
+use skep_model::services::service::Service;
 use skep_model::{ErrorKind, ServiceId, Timestamp};
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError, audit};
 use skep_os::clock::now;

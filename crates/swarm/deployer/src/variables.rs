@@ -2,7 +2,7 @@
 
 use skep_access::{Deployment, origin_of_change, stack_basis};
 use skep_compose::Problem;
-use skep_model::stack::variables::VariableChange;
+use skep_model::deploys::stack::variables::VariableChange;
 use skep_node::NodeError;
 use skep_os::blocking;
 use skep_translate::{Bundle, check_change};

@@ -10,7 +10,7 @@ use skep_cluster::ca::RootRequest;
 use skep_consensus::Beats;
 use skep_control::dispatch::LivenessTimeouts;
 use skep_model::Labels;
-pub use skep_model::cluster::DEFAULT_DATA_PATH_PORT;
+pub use skep_model::nodes::cluster::DEFAULT_DATA_PATH_PORT;
 use skep_store::Format;
 use tokio::sync::watch;
 
@@ -35,7 +35,7 @@ pub struct NodeConfig {
     /// `--label` of the daemon, `engine.labels` in constraints. A reload may change them.
     pub labels: watch::Sender<Labels>,
     /// `--node-generic-resource` of the daemon.
-    pub generic_resources: Vec<skep_model::generic::GenericResource>,
+    pub generic_resources: Vec<skep_model::nodes::generic::GenericResource>,
     /// `--keep-images` of the daemon: no image is removed when the disk fills.
     pub keeps_images: bool,
     /// Version in `docker node ls`.
@@ -121,8 +121,8 @@ pub struct InitRequest {
     pub default_address_pools: Vec<Ipv4Net>,
     pub subnet_size: u8,
     pub root: RootRequest,
-    pub spec: skep_model::cluster::ClusterSpec,
-    pub availability: skep_model::node::Availability,
+    pub spec: skep_model::nodes::cluster::ClusterSpec,
+    pub availability: skep_model::nodes::node::Availability,
 }
 
 impl Default for InitRequest {
@@ -136,8 +136,8 @@ impl Default for InitRequest {
             default_address_pools: Vec::new(),
             subnet_size: 0,
             root: RootRequest::default(),
-            spec: skep_model::cluster::ClusterSpec::default(),
-            availability: skep_model::node::Availability::Active,
+            spec: skep_model::nodes::cluster::ClusterSpec::default(),
+            availability: skep_model::nodes::node::Availability::Active,
         }
     }
 }
@@ -150,7 +150,7 @@ pub struct JoinRequest {
     pub data_path_addr: String,
     pub remote_addrs: Vec<String>,
     pub join_token: String,
-    pub availability: skep_model::node::Availability,
+    pub availability: skep_model::nodes::node::Availability,
 }
 
 impl std::fmt::Debug for JoinRequest {

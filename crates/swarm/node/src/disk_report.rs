@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skep_model::Labels;
-use skep_model::disk::NEARLY_FULL_LABEL;
+use skep_model::nodes::disk::NEARLY_FULL_LABEL;
 use tokio::sync::Notify;
 
 #[derive(Default)]

@@ -6,7 +6,7 @@
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
-use skep_model::disk::{Mark, Space};
+use skep_model::nodes::disk::{Mark, Space};
 
 const LARGEST_BYTES: u64 = 64 << 20;
 /// The file has this share of a smaller disk.

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 
 use skep_cluster::{NodeError, Result};
 use skep_model::Timestamp;
-use skep_model::automation::AutomationRecord;
+use skep_model::deploys::automation::AutomationRecord;
 use skep_store::{Action, Object, ObjectKind};
 use tokio::sync::{broadcast, watch};
 

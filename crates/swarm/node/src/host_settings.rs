@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skep_model::settings::{KUBERNETES_PORT, TRUSTED_CA};
+use skep_model::admin::settings::{KUBERNETES_PORT, TRUSTED_CA};
 
 use crate::kubelet_port::KubeletPort;
 use crate::member::Member;

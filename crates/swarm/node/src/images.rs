@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use skep_agent::spec::PullRequest;
 use skep_engine::{Engine, EngineEvent, EventKind};
 use skep_image::ImageError;
-use skep_model::images::{HostImages, ImageOrder, ImageState};
+use skep_model::worker::images::{HostImages, ImageOrder, ImageState};
 use skep_outbound::retry::{PATIENCE, patiently};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;

@@ -2,8 +2,8 @@
 
 use skep_cluster::message::RemoteManager;
 use skep_model::NodeId;
-use skep_model::cluster::Cluster;
-use skep_model::node::Role;
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::Role;
 
 /// Docker's `LocalNodeState`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

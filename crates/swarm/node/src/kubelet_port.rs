@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use skep_access::KUBELET_PORT;
 use skep_model::NodeId;
-use skep_model::encryption::is_public;
+use skep_model::networking::encryption::is_public;
 use tokio::io::{AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};

@@ -18,8 +18,8 @@ use skep_cluster::message::RemoteManager;
 use skep_cluster::transport::{LiveTls, TlsMaterial};
 use skep_cluster::{NodeError, Result};
 use skep_engine::Engine;
-use skep_model::node::Role;
-use skep_model::volume::occupancy::KnownHomes;
+use skep_model::data::volume::occupancy::KnownHomes;
+use skep_model::nodes::node::Role;
 use skep_net::Net;
 use tokio_util::sync::CancellationToken;
 

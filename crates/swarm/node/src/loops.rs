@@ -18,7 +18,7 @@ use skep_cluster::Result;
 use skep_consensus::{Consensus, EventStream, Notice};
 use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
-use skep_model::backup::Recovery;
+use skep_model::data::backup::Recovery;
 use skep_model::error::sentence;
 use skep_os::locked;
 use skep_store::{Event, View};

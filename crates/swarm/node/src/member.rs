@@ -17,7 +17,7 @@ use skep_cluster::transport::LiveTls;
 use skep_cluster::{NodeError, Result};
 use skep_control::dispatch::Gossip as Opinion;
 use skep_model::NodeId;
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

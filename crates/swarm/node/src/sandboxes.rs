@@ -11,7 +11,7 @@ use skep_boxed::boxed;
 use skep_cluster::NodeError;
 use skep_cluster::message::AttachCall;
 use skep_engine::{Engine, EngineError, EventKind, SandboxDriver};
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, Sandbox, SandboxRequest};
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, Sandbox, SandboxRequest};
 use skep_model::{ContainerId, ErrorKind, NetworkId};
 use skep_net::Net;
 use skep_os::locked;

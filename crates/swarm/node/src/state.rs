@@ -12,8 +12,8 @@ use skep_cluster::ca::{write_durable, write_private};
 use skep_cluster::message::{Facts, RemoteManager};
 use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::volume::Duty;
+use skep_model::data::volume::Duty;
+use skep_model::worker::assignment::AssignmentSet;
 
 use crate::disk_reserve::{Need, Reserve};
 
@@ -193,9 +193,9 @@ pub(crate) fn without_secrets(set: &AssignmentSet) -> AssignmentSet {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::backup::{Credential, Details, Job, JobOrder, RunOrder, Stage, Target};
-    use skep_model::network::{Network, NetworkKeys, NetworkSpec};
-    use skep_model::secret::SecretBytes;
+    use skep_model::containers::secret::SecretBytes;
+    use skep_model::data::backup::{Credential, Details, Job, JobOrder, RunOrder, Stage, Target};
+    use skep_model::networking::network::{Network, NetworkKeys, NetworkSpec};
     use skep_model::{NetworkId, Timestamp};
 
     use super::*;

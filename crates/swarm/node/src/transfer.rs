@@ -15,7 +15,7 @@ use skep_engine::Engine;
 use skep_engine::volume::{ScratchFolder, VolumeError, VolumeStore};
 use skep_image::{BodyReader, BodyWriter, ByteStream, ImageError, decompress_archive};
 use skep_model::Labels;
-use skep_model::volume::Marker;
+use skep_model::data::volume::Marker;
 use skep_tarball::folder::{Survey, Tree, unpack};
 use tokio::runtime::Handle;
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use skep_control::large_swarm::is_large;
-use skep_model::alerts::Problems;
 use skep_model::error::sentence;
-use skep_model::signals::Signals;
-use skep_model::timeline::TimelineEntry;
+use skep_model::monitoring::alerts::Problems;
+use skep_model::monitoring::signals::Signals;
+use skep_model::monitoring::timeline::TimelineEntry;
 use skep_monitor::alerts::{failing_loops, problems};
 use skep_monitor::notices::{DEBOUNCE, MAX_REST, Notice, Notifier, debounce};
 use skep_monitor::overview::Listed;
@@ -113,8 +113,8 @@ async fn step(observer: &Observer, notifier: &mut Notifier, outbox: &mut Outbox)
     let settings = view.settings();
     let overview = observer.overview(Listed::Nothing)?;
     // A start that takes too long changes a service's state without any event.
-    let is_any_starting =
-        skep_model::overview::each(&overview.services).any(|(_, row)| row.finding.is_some() && !row.failing);
+    let is_any_starting = skep_model::monitoring::overview::each(&overview.services)
+        .any(|(_, row)| row.finding.is_some() && !row.failing);
     let mut present = problems(&overview, &node.certificates_in_use(), &signals, now());
     skep_monitor::causes::add_to_alerts(&view, &mut present, now());
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
@@ -162,7 +162,7 @@ pub(crate) async fn announce(node: Node, deploy: TimelineEntry) {
     const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(50)];
     let Ok(view) = node.view() else { return };
     let (settings, key) = (view.settings(), format!("deploy/{}", deploy.subject));
-    if !settings.is_on(skep_model::settings::ALERTS_DEPLOYS)
+    if !settings.is_on(skep_model::admin::settings::ALERTS_DEPLOYS)
         || view.is_passive()
         || skep_monitor::silences::silenced_until(&view, &key, now()).is_some()
     {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skep_control::automation::commands::{Step, ended, next};
-use skep_model::automation::commands::{CommandRequest, CommandResult};
-use skep_model::service::Service;
+use skep_model::deploys::automation::commands::{CommandRequest, CommandResult};
+use skep_model::services::service::Service;
 use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError};
 use skep_os::clock::now;

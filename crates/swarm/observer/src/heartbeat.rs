@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_boxed::boxed;
 use skep_model::Timestamp;
-use skep_model::settings::{ALERTS_HEARTBEAT, ALERTS_HEARTBEAT_EVERY, Settings};
+use skep_model::admin::settings::{ALERTS_HEARTBEAT, ALERTS_HEARTBEAT_EVERY, Settings};
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError};
 use skep_os::clock::now;
 use skep_store::View;

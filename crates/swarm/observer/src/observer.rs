@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skep_boxed::boxed;
-use skep_model::alerts::Problems;
-use skep_model::overview::Overview;
-use skep_model::settings::METRICS_ENABLED;
-use skep_model::timeline::TimelineEntry;
+use skep_model::admin::settings::METRICS_ENABLED;
+use skep_model::monitoring::alerts::Problems;
+use skep_model::monitoring::overview::Overview;
+use skep_model::monitoring::timeline::TimelineEntry;
 use skep_model::{TaskId, Timestamp};
 use skep_monitor::Metrics;
 use skep_monitor::overview::{Listed, listing};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
-use skep_model::automation::AutomationRecord;
-use skep_model::automation::cron::append_output;
-use skep_model::service::Service;
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::deploys::automation::cron::append_output;
+use skep_model::services::service::Service;
 use skep_model::{TaskId, Timestamp};
 use skep_node::{LeaderLoop, LogRequest, LoopHandle, LoopSpec, Node, NodeError};
 use skep_store::View;
@@ -58,7 +58,7 @@ fn without_output(view: &View) -> Vec<(Arc<Service>, TaskId)> {
         let runs = record.spec.timetable.as_ref()?.runs.iter();
         let task = runs.filter(|run| run.output.is_none()).find_map(|run| run.task.clone())?;
         let host = view.task(&task).and_then(|task| view.node(task.node_id.as_ref()?));
-        let is_awaited = host.is_some_and(|host| host.status.state == skep_model::node::NodeState::Unknown);
+        let is_awaited = host.is_some_and(|host| host.status.state == skep_model::nodes::node::NodeState::Unknown);
         (!is_awaited).then_some((view.find_service(record.name).ok()?.clone(), task))
     });
     lacking.collect()

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use skep_boxed::boxed;
-use skep_model::overview::LogLine;
-use skep_model::timeline::{LogSearch, TimelineEntry};
+use skep_model::monitoring::overview::LogLine;
+use skep_model::monitoring::timeline::{LogSearch, TimelineEntry};
 use skep_model::{NodeId, Timestamp};
 use skep_monitor::timeline::{Crash, Crashes, entries};
 use skep_node::timeline_events::{DockerEvent, TimelineEvent};
@@ -152,9 +152,9 @@ pub async fn share_timeline(observer: &Observer, call: &Call) {
         let mut is_complete = true;
         if let Ok(view) = observer.node.view() {
             let own = observer.node.info().node_id;
-            let others = view
-                .nodes()
-                .filter(|node| node.spec.role == skep_model::node::Role::Manager && Some(&node.id) != own.as_ref());
+            let others = view.nodes().filter(|node| {
+                node.spec.role == skep_model::nodes::node::Role::Manager && Some(&node.id) != own.as_ref()
+            });
             sent = others.map(|node| (node.id.clone(), sent.remove(&node.id).unwrap_or_default())).collect();
             let results =
                 join_all(sent.iter_mut().map(|(node, offsets)| send_rest(observer, call, node, offsets))).await;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use skep_model::Timestamp;
-use skep_model::timeline::TimelineEntry;
+use skep_model::monitoring::timeline::TimelineEntry;
 use skep_monitor::timeline::{DAYS, Query, within_budget};
 use skep_os::locked;
 
@@ -141,8 +141,8 @@ impl TimelineFiles {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::access::Role;
-    use skep_model::overview::Tone;
+    use skep_model::admin::access::Role;
+    use skep_model::monitoring::overview::Tone;
     use skep_monitor::timeline::DAY_BYTES;
 
     use super::*;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use skep_boxed::boxed;
 use skep_control::visits::{Order, Report, Visitor};
-use skep_model::verdict::{HostAnswer, HostQuestion, PageAnswer};
+use skep_model::monitoring::verdict::{HostAnswer, HostQuestion, PageAnswer};
 use skep_model::{NodeId, Timestamp};
 use skep_node::{LeaderLoop, LoopHandle, LoopSpec, Node, NodeError};
 use skep_os::clock::now;

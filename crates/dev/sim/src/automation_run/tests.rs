@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use skep_model::Timestamp;
-use skep_model::automation::Feature;
-use skep_model::automation::cron::{Run, RunState};
-use skep_model::task::TaskState;
+use skep_model::deploys::automation::Feature;
+use skep_model::deploys::automation::cron::{Run, RunState};
+use skep_model::services::task::TaskState;
 use skep_store::{Batch, Change};
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests that Kubernetes workloads keep their rules under random faults, and after partitions and power failures.
 
 use skep_kube::json::Json;
-use skep_model::task::TaskState;
+use skep_model::services::task::TaskState;
 use skep_store::{Batch, Change};
 
 use super::*;

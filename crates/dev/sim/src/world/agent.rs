@@ -11,7 +11,7 @@ use skep_agent::task::{Effect, TaskEvent};
 use skep_agent::worker::{Effects, Worker};
 use skep_control::dispatch::PortProbe;
 use skep_model::TaskId;
-use skep_model::task::Task;
+use skep_model::services::task::Task;
 use skep_store::SlotKey;
 
 use crate::HostId;

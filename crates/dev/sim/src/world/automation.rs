@@ -9,9 +9,9 @@ use skep_access::{Caller, Facts, Intent, admit};
 use skep_agent::load::{is_measuring, measured_tasks};
 use skep_control::automation::images::{Found, Step, after_look, is_news, next, postponed};
 use skep_control::dispatch::Heard;
-use skep_model::assignment::AssignmentSet;
-use skep_model::load::{CanaryShare, Comparison, LoadReport, READING_PERIOD, Reading, RequestLoad};
-use skep_model::service::Service;
+use skep_model::routing::load::{CanaryShare, Comparison, LoadReport, READING_PERIOD, Reading, RequestLoad};
+use skep_model::services::service::Service;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{ServiceId, TaskId, Timestamp};
 use skep_store::{Batch, View};
 

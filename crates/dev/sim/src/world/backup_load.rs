@@ -1,9 +1,9 @@
 //! Generates the simulation's random requests and faults for backups, restores and standbys.
 
 use skep_access::Selection;
-use skep_model::backup::BackupTarget;
+use skep_model::data::backup::BackupTarget;
+use skep_model::data::volume::Volume;
 use skep_model::resource::ONLY;
-use skep_model::volume::Volume;
 use skep_store::View;
 
 use crate::HostId;

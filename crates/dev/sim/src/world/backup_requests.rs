@@ -5,7 +5,7 @@ use skep_access::{
     VolumeRestoreRequest, admit,
 };
 use skep_model::Timestamp;
-use skep_model::backup::{BackupTarget, TargetSlot};
+use skep_model::data::backup::{BackupTarget, TargetSlot};
 use skep_model::resource::ONLY;
 use skep_store::{Batch, View};
 

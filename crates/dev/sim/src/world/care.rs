@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use skep_model::STACK_LABEL;
-use skep_model::backup::policy::{
+use skep_model::data::backup::policy::{
     CONSISTENCY_LABEL, HOOK_LABEL, MAX_PAUSE_LABEL, PROMOTE_LABEL, SCHEDULE_LABEL, STANDBY_LABEL,
 };
-use skep_model::service::{ServiceSpec, UpdateOrder};
-use skep_model::task::VolumeOptions;
-use skep_model::validate::STOP_AFTER_LABEL;
+use skep_model::deploys::validate::STOP_AFTER_LABEL;
+use skep_model::services::service::{ServiceSpec, UpdateOrder};
+use skep_model::services::task::VolumeOptions;
 
 use crate::dice::Dice;
 

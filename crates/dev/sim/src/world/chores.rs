@@ -9,8 +9,8 @@ mod visits;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
-use skep_model::volume::{SpentCopy, Volume};
+use skep_model::data::volume::{SpentCopy, Volume};
+use skep_model::routing::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
 use skep_store::{Batch, Change, Event as StoreEvent, View};
 
 use self::certificates::Certificates;

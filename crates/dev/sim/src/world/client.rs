@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use skep_control::IdSource;
 use skep_model::NodeId;
-use skep_model::node::{Availability, Role};
-use skep_model::service::{
+use skep_model::deploys::validate::STOP_AFTER_LABEL;
+use skep_model::nodes::node::{Availability, Role};
+use skep_model::services::service::{
     EndpointSpec, FailureAction, Mode, NetworkAttachmentConfig, PortConfig, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use skep_model::task::{RestartCondition, RestartPolicy};
-use skep_model::validate::STOP_AFTER_LABEL;
+use skep_model::services::task::{RestartCondition, RestartPolicy};
 use skep_store::{Batch, Refused, View};
 
 use crate::HostId;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_control::dispatch::{CHECK_PERIOD, Gossip, Opening, PortProbe, managers};
 use skep_control::large_swarm;
-use skep_model::node::{LEFT_THE_SWARM, Role};
+use skep_model::nodes::node::{LEFT_THE_SWARM, Role};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

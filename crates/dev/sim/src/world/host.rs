@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use skep_agent::attachments::Key;
 use skep_agent::worker::Now;
-use skep_model::assignment::AssignmentSet;
-use skep_model::node::{NodeDescription, Role};
+use skep_model::nodes::node::{NodeDescription, Role};
+use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{NodeId, Timestamp};
 
 use crate::HostId;

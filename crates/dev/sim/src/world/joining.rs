@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use skep_agent::search::Unopened;
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
+use skep_model::worker::assignment::AssignmentSet;
 
 use crate::HostId;
 use crate::node_ids::node_id;

@@ -8,8 +8,8 @@ use skep_kube::verbs::{Request, Validation, Verb, decide, sweep};
 use skep_kubeapi::catalog;
 use skep_kubeapi::patch::PatchType;
 use skep_model::Timestamp;
-use skep_model::access::Role;
-use skep_model::settings::KUBERNETES_ENABLED;
+use skep_model::admin::access::Role;
+use skep_model::admin::settings::KUBERNETES_ENABLED;
 use skep_store::{Batch, View};
 
 /// The volumes of claims begin with this word, so the world treats them as those on a host's own disk.

@@ -33,8 +33,8 @@ use std::time::Duration;
 
 use skep_agent::task::Effect;
 use skep_control::membership;
-use skep_model::cluster::Cluster;
-use skep_model::node::{Availability, Role};
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Availability, Role};
 use skep_model::{ClusterId, TaskId, Timestamp};
 use skep_store::{Batch, Change, Store};
 

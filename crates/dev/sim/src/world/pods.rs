@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use skep_agent::pod::{Action, Order, Outcome, PodEvent, PodFacts, Process, RunFacts};
 use skep_agent::task::{Effect, Exit, Started, TaskEvent};
-use skep_model::lifecycle::{ContainerRole, Dependency, Probe, ProbeTest, WaitUntil};
-use skep_model::service::ServiceSpec;
-use skep_model::task::PodMember;
+use skep_model::services::lifecycle::{ContainerRole, Dependency, Probe, ProbeTest, WaitUntil};
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::PodMember;
 use skep_model::{TaskId, Timestamp};
 
 use crate::HostId;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skep_agent::role::{self, ManagerState, RoleAction, RoleState};
 use skep_control::membership::{self, Members, RoleStep};
-use skep_model::node::{ManagerInfo, Role};
+use skep_model::nodes::node::{ManagerInfo, Role};
 use skep_store::{Batch, Change, View};
 
 use crate::HostId;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use skep_agent::search::{self, Search, Unopened};
 use skep_agent::session::{Due, HEARTBEAT, Session};
 use skep_control::dispatch::{Heard, Tell};
-use skep_model::images::{HostImages, ImageOrder, ImageState};
+use skep_model::worker::images::{HostImages, ImageOrder, ImageState};
 
 use crate::HostId;
 use crate::node_ids::host_of;

@@ -8,15 +8,15 @@ use skep_access::{
 };
 use skep_control::deploy_plan::plan_deploy;
 use skep_model::Timestamp;
-use skep_model::network::NetworkSpec;
-use skep_model::secret::SecretBytes;
-use skep_model::service::{
+use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::stack::request::{BlobRequest, ServiceRequest, StackRequest};
+use skep_model::deploys::stack::{Condition, Gate, Stack};
+use skep_model::deploys::validate::UPDATE_DEADLINE_LABEL;
+use skep_model::networking::network::NetworkSpec;
+use skep_model::services::service::{
     EndpointSpec, Mode, NetworkAttachmentConfig, PortConfig, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use skep_model::stack::request::{BlobRequest, ServiceRequest, StackRequest};
-use skep_model::stack::{Condition, Gate, Stack};
-use skep_model::task::{FileTarget, RestartCondition, RestartPolicy};
-use skep_model::validate::UPDATE_DEADLINE_LABEL;
+use skep_model::services::task::{FileTarget, RestartCondition, RestartPolicy};
 use skep_store::{Batch, Store, View};
 
 use crate::dice::Dice;

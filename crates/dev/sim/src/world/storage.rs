@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_model::admin::settings::{self, Settings};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::service::{Mode, ServiceSpec, UpdateOrder};
-use skep_model::settings::{self, Settings};
-use skep_model::task::{Mount, MountKind, Placement, Task, VolumeOptions};
+use skep_model::services::service::{Mode, ServiceSpec, UpdateOrder};
+use skep_model::services::task::{Mount, MountKind, Placement, Task, VolumeOptions};
 use skep_model::{ServiceId, TaskId};
 use skep_store::Change;
 

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use skep_model::node::Availability;
-use skep_model::service::{Mode, ServiceSpec, UpdateOrder};
-use skep_model::task::Placement;
-use skep_model::volume::Volume;
+use skep_model::data::volume::Volume;
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::{Mode, ServiceSpec, UpdateOrder};
+use skep_model::services::task::Placement;
 use skep_store::View;
 
 use crate::HostId;

@@ -2,8 +2,8 @@
 
 use skep_access::{Caller, Facts, Intent, admit};
 use skep_model::Timestamp;
+use skep_model::data::volume::{Home, HostVolumes, Marker, Origin, Volume};
 use skep_model::resource::Resource;
-use skep_model::volume::{Home, HostVolumes, Marker, Origin, Volume};
 use skep_store::{Batch, Change, View};
 
 use crate::HostId;

@@ -27,9 +27,9 @@ use std::time::Duration;
 
 use skep_agent::volumes::{Step, is_replaced, next_step, settled_removals};
 use skep_control::dispatch::Heard;
-use skep_model::service::ServiceSpec;
-use skep_model::volume::search::{self, SearchOutcome, Searches};
-use skep_model::volume::{Duty, HostVolumes, VolumeOrder};
+use skep_model::data::volume::search::{self, SearchOutcome, Searches};
+use skep_model::data::volume::{Duty, HostVolumes, VolumeOrder};
+use skep_model::services::service::ServiceSpec;
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
@@ -100,7 +100,7 @@ pub(crate) struct Volumes {
     /// The freezes of all hosts, by their numbers.
     freezes: BTreeMap<u64, Freeze>,
     /// The last stage of each run, by its name.
-    stages: BTreeMap<String, skep_model::backup::Stage>,
+    stages: BTreeMap<String, skep_model::data::backup::Stage>,
     /// These three tables have facts about folders, by their ids.
     restored: BTreeMap<u64, Restored>,
     ended_standbys: BTreeMap<u64, (Capture, Timestamp)>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_control::dispatch::{Heard, Tell};
 use skep_model::NodeId;
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 
 use crate::HostId;
 use crate::world::{Event, World};

@@ -9,12 +9,12 @@ use skep_control::stacks::{is_healthy, progress};
 use skep_control::{explain, explain_tasks, membership};
 use skep_kube::Scope;
 use skep_kubeapi::catalog::by_plural;
-use skep_model::assignment::TaskReport;
-use skep_model::node::Availability;
-use skep_model::overview::{Tone, each};
-use skep_model::service::Service;
-use skep_model::stack::Outcome;
-use skep_model::task::{TaskState, TaskStatus};
+use skep_model::deploys::stack::Outcome;
+use skep_model::monitoring::overview::{Tone, each};
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::Service;
+use skep_model::services::task::{TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_monitor::Metrics;
 use skep_monitor::overview::{Listed, listing};
 use skep_store::{Change, View};
@@ -65,7 +65,7 @@ fn befall(swarm: &mut Swarm, fates: &[Fate]) {
     for (number, fate) in (2..).zip(fates) {
         let node = swarm.view().node(&node_id(number)).expect("the node exists").clone();
         let with = |availability| {
-            let spec = skep_model::node::NodeSpec { availability, ..node.spec.clone() };
+            let spec = skep_model::nodes::node::NodeSpec { availability, ..node.spec.clone() };
             vec![Change::SetNodeSpec { node_id: node.id.clone(), spec }]
         };
         let changes = match fate {
@@ -370,7 +370,7 @@ fn an_unchanged_deploy_fails_while_a_drained_task_has_nowhere_to_go() {
     let mut swarm = Swarm::new(2);
     swarm.deploy("services: {web: {image: app, deploy: {placement: {constraints: [node.hostname==node2]}}}}");
     let node = swarm.view().node(&node_id(2)).unwrap().clone();
-    let spec = skep_model::node::NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
+    let spec = skep_model::nodes::node::NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
     swarm.commit(vec![Change::SetNodeSpec { node_id: node.id.clone(), spec }]);
     swarm.settle();
     assert_eq!(Census::of(swarm.view(), &the_service(&swarm)).running, 1);

@@ -4,8 +4,8 @@
 
 use serde_json::{Value, json};
 use skep_access::{Consent, Denied, Intent, RegistryAuthFrom, Reply, StackRollback};
-use skep_model::service::{ServiceSpec, UpdateConfig, UpdateOrder};
-use skep_model::stack::Outcome;
+use skep_model::deploys::stack::Outcome;
+use skep_model::services::service::{ServiceSpec, UpdateConfig, UpdateOrder};
 
 use crate::swarm::{DATABASE_FOLDER, STACK, Swarm};
 

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use skep_control::membership;
-use skep_model::access::{Role, Token};
-use skep_model::alerts::{Problems, Silence};
-use skep_model::assignment::TaskReport;
-use skep_model::node::{Availability, NodeSpec};
+use skep_model::admin::access::{Role, Token};
+use skep_model::admin::settings::Settings;
+use skep_model::monitoring::alerts::{Problems, Silence};
+use skep_model::monitoring::signals::{DomainAnswer, Fill};
+use skep_model::monitoring::timeline::TimelineEntry;
+use skep_model::nodes::node::{Availability, NodeSpec};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::service::Mode;
-use skep_model::settings::Settings;
-use skep_model::signals::{DomainAnswer, Fill};
-use skep_model::task::{TaskState, TaskStatus};
-use skep_model::timeline::TimelineEntry;
+use skep_model::services::service::Mode;
+use skep_model::services::task::{TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_monitor::notices::Notifier;
 use skep_monitor::signals::Watch;
 use skep_monitor::silences::silenced_until;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_access::{Consent, Denied};
 use skep_control::dispatch::Assigner;
-use skep_model::assignment::TaskReport;
-use skep_model::backup::{BackupTarget, RecoveryKey, Retention, Target};
+use skep_model::data::backup::{BackupTarget, RecoveryKey, Retention, Target};
+use skep_model::deploys::stack::{Outcome, Phase, Stack};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::stack::{Outcome, Phase, Stack};
-use skep_model::task::{NEEDS_LABEL, START_SCRIPT_LABEL, Task, TaskState, TaskStatus};
-use skep_model::task_error::UNHEALTHY;
+use skep_model::services::task::{NEEDS_LABEL, START_SCRIPT_LABEL, Task, TaskState, TaskStatus};
+use skep_model::services::task_error::UNHEALTHY;
+use skep_model::worker::assignment::TaskReport;
 use skep_store::Change;
 
 use crate::swarm::{DATABASE_FOLDER, STACK, Swarm, node_id};

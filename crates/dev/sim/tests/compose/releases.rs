@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_control::visits::start_proof;
-use skep_model::overview::StartProof;
-use skep_model::stack::Outcome;
+use skep_model::deploys::stack::Outcome;
+use skep_model::monitoring::overview::StartProof;
 
 use crate::website::{CART, FRONT_PAGE, IMAGE, Website};
 

@@ -17,18 +17,18 @@ use skep_control::{Ctx, Decision, Dirty, IdSource, SeededIds, Timers, membership
 use skep_kube::json::Json;
 use skep_kube::verbs::{Request, Validation, Verb, decide};
 use skep_kubeapi::catalog;
-use skep_model::assignment::TaskReport;
-use skep_model::cluster::Cluster;
-use skep_model::images::{HostImages, ImageState};
-use skep_model::inventory::Inventory;
-use skep_model::node::{Availability, NodeDescription, Role};
+use skep_model::admin::settings::KUBERNETES_ENABLED;
+use skep_model::data::volume::search::{SearchOutcome, answer};
+use skep_model::data::volume::{Duty, HostVolumes, LocalVolume};
+use skep_model::deploys::stack::plan::StackPlan;
+use skep_model::deploys::stack::{Outcome, Stack};
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::inventory::Inventory;
+use skep_model::nodes::node::{Availability, NodeDescription, Role};
 use skep_model::resource::Resource;
-use skep_model::settings::KUBERNETES_ENABLED;
-use skep_model::stack::plan::StackPlan;
-use skep_model::stack::{Outcome, Stack};
-use skep_model::task::{ContainerStatus, TaskState, TaskStatus};
-use skep_model::volume::search::{SearchOutcome, answer};
-use skep_model::volume::{Duty, HostVolumes, LocalVolume};
+use skep_model::services::task::{ContainerStatus, TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
+use skep_model::worker::images::{HostImages, ImageState};
 use skep_model::{ClusterId, NodeId, Timestamp};
 use skep_store::{Batch, Change, Format, Store, View};
 
@@ -153,7 +153,7 @@ impl Swarm {
             manager: "user".to_owned(),
             force: true,
             validation: Validation::Strict,
-            user: User::Person { name: "user".to_owned(), role: skep_model::access::Role::Admin },
+            user: User::Person { name: "user".to_owned(), role: skep_model::admin::access::Role::Admin },
             now: self.now,
             random: self.ids.next_id(),
         };

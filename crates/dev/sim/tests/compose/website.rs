@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use skep_access::{Consent, Intent, StackRollback};
 use skep_control::visits::{Order, Report, Sites, Visitor};
-use skep_model::explain::Listener;
-use skep_model::overview::{Health, each};
-use skep_model::stack::{Outcome, Stack};
-use skep_model::task::{Task, TaskState};
-use skep_model::usage::RequestCounts;
-use skep_model::verdict::{HostAnswer, HostQuestion, PageAnswer, is_server_fault};
+use skep_model::deploys::stack::{Outcome, Stack};
+use skep_model::monitoring::explain::Listener;
+use skep_model::monitoring::overview::{Health, each};
+use skep_model::monitoring::usage::RequestCounts;
+use skep_model::monitoring::verdict::{HostAnswer, HostQuestion, PageAnswer, is_server_fault};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{TaskId, Timestamp};
 use skep_monitor::Metrics;
 use skep_monitor::overview::{Listed, listing};

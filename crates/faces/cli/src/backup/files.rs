@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use http_body_util::BodyExt;
-use skep_model::overview::SnapshotFile;
+use skep_model::monitoring::overview::SnapshotFile;
 
 use crate::api::{Api, escaped};
 use crate::complete;

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use skep_api::backup::{RecoveryPlan, RestoreSwarmRequest};
-use skep_model::overview::{JobRowState, RecoveryRow};
+use skep_model::monitoring::overview::{JobRowState, RecoveryRow};
 use skep_model::text::plain;
 
 use crate::api::Api;

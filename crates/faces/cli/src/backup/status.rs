@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use skep_model::overview::{BackupStatus, DataRow};
+use skep_model::monitoring::overview::{BackupStatus, DataRow};
 use skep_model::text::plain;
 
 use crate::api::Api;

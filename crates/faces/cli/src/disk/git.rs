@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
 use skep_compose::{Tracking, path};
-use skep_model::shipped::is_in_any;
+use skep_model::containers::shipped::is_in_any;
 
 use crate::system;
 

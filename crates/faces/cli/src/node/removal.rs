@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use clap::Args;
-use skep_model::overview::VolumeRow;
+use skep_model::monitoring::overview::VolumeRow;
 use skep_provision::dead_node;
 
 use super::{POLL_PERIOD, inspect, progress, update};

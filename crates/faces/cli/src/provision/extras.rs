@@ -9,10 +9,10 @@ use clap::Args;
 use skep_api::RefusalKind;
 use skep_api::account::NewAccount;
 use skep_api::backup::{SetTargetRequest, TargetSet};
-use skep_model::access::{Role, check_name, check_password};
-use skep_model::backup::RecoveryKey;
-use skep_model::overview::TargetRow;
-use skep_model::settings::Settings;
+use skep_model::admin::access::{Role, check_name, check_password};
+use skep_model::admin::settings::Settings;
+use skep_model::data::backup::RecoveryKey;
+use skep_model::monitoring::overview::TargetRow;
 use skep_provision::setup::alert_setting;
 
 use super::fleet::say;

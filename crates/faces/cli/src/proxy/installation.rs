@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::StatusCode;
 use serde_json::Value;
 use skep_model::Labels;
-use skep_model::other_proxy::OtherProxy;
+use skep_model::routing::other_proxy::OtherProxy;
 use skep_traefik::{Found, Installation, Port};
 
 use crate::api::{Api, escaped, query, refusal};

@@ -13,8 +13,8 @@ use clap_complete::ArgValueCandidates;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde_json::{Value, json};
-use skep_model::proxy::{PURPOSE_LABEL, ProxyStatus, RouterStatus, SUBJECT_LABEL};
-use skep_model::take_over::{Import, Probe, ProbeAnswer, STAGE, Stage};
+use skep_model::routing::proxy::{PURPOSE_LABEL, ProxyStatus, RouterStatus, SUBJECT_LABEL};
+use skep_model::routing::take_over::{Import, Probe, ProbeAnswer, STAGE, Stage};
 use skep_model::text::plain;
 use skep_traefik::{Plan, Report, Stop, verify};
 

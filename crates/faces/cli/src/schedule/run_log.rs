@@ -4,7 +4,7 @@
 use std::io;
 
 use anyhow::Context;
-use skep_model::overview::ScheduledRunRow;
+use skep_model::monitoring::overview::ScheduledRunRow;
 
 use crate::api::{Api, escaped};
 use crate::log_stream::{self, write};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use anyhow::{Context as _, bail};
 
 use serde_json::{Value, json};
-use skep_model::overview::Tone;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
+use skep_model::monitoring::overview::Tone;
 use skep_translate::{Build, Bundle, Context, Translation, Upload, UploadPart};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;

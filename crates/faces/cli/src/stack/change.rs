@@ -8,8 +8,8 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use skep_api::stack::{DeployReply, Webhook};
 use skep_model::STACK_LABEL;
-use skep_model::overview::Tone;
-use skep_model::stack::plan::{PlannedImport, StackPlan};
+use skep_model::deploys::stack::plan::{PlannedImport, StackPlan};
+use skep_model::monitoring::overview::Tone;
 use tokio::time::sleep;
 
 use super::flags::WaitFlags;

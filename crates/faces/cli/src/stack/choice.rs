@@ -3,8 +3,8 @@
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueHint};
 use skep_compose::Options;
-use skep_model::overview::StackRow;
-use skep_model::stack::previews::stack_name;
+use skep_model::deploys::stack::previews::stack_name;
+use skep_model::monitoring::overview::StackRow;
 
 use crate::api::Api;
 use crate::complete;

@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use skep_api::stack::GitRequest;
 use skep_compose::{Files, limits};
-use skep_model::stack::previews::stack_name;
+use skep_model::deploys::stack::previews::stack_name;
 
 use super::change::{Change, warn};
 use super::display::Form;

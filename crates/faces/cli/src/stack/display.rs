@@ -4,7 +4,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use skep_model::overview::Tone;
+use skep_model::monitoring::overview::Tone;
 
 use super::flags::{Progress, WaitFlags};
 use crate::output::{self, Line};

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use skep_api::node::Node;
 use skep_api::service::Service;
 use skep_api::task::Task;
-use skep_model::overview::{RevisionRow, StackDetail, StackMember, StackRow, Tone};
+use skep_model::monitoring::overview::{RevisionRow, StackDetail, StackMember, StackRow, Tone};
 
 use super::members::{self, has_ended};
 use super::words::short_digests;

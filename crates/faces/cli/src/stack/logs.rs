@@ -7,8 +7,8 @@ use anyhow::Context;
 use clap::Args;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
-use skep_model::overview::{LogLine, StackDetail, Tone};
-use skep_model::timeline::TimelineEntry;
+use skep_model::monitoring::overview::{LogLine, StackDetail, Tone};
+use skep_model::monitoring::timeline::TimelineEntry;
 
 use super::members;
 use crate::api::{Api, escaped, query};

@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use serde_json::json;
 use skep_api::task::Task;
 use skep_model::STACK_LABEL;
-use skep_model::overview::{StackDetail, StackMember};
+use skep_model::monitoring::overview::{StackDetail, StackMember};
 use skep_model::text::no_such_service;
 
 use crate::api::{Api, escaped, query};

@@ -3,8 +3,8 @@
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use skep_model::overview::{PreviewList, PreviewRow, Tone};
-use skep_model::stack::previews::{PreviewRules, PreviewSettings, name_of};
+use skep_model::deploys::stack::previews::{PreviewRules, PreviewSettings, name_of};
+use skep_model::monitoring::overview::{PreviewList, PreviewRow, Tone};
 use skep_model::text::nearest;
 
 use super::choice::OnStack;

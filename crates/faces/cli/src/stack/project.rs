@@ -2,7 +2,7 @@
 
 use skep_api::stack::RevisionFiles;
 use skep_compose::{Files, Options};
-use skep_model::stack::request::StackRequest;
+use skep_model::deploys::stack::request::StackRequest;
 use skep_translate::{Bundle, Request, Translation};
 
 use super::display::Form;

@@ -1,8 +1,8 @@
 //! Removes stacks, for `skep stack rm` and `skep down`.
 
 use bytes::Bytes;
-use skep_model::overview::PreviewList;
-use skep_model::stack::previews::split;
+use skep_model::deploys::stack::previews::split;
+use skep_model::monitoring::overview::PreviewList;
 
 use super::change::explain_old_daemon;
 use super::path;

@@ -2,7 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, value_parser};
-use skep_model::overview::StackDetail;
+use skep_model::monitoring::overview::StackDetail;
 
 use super::change::Change;
 use super::choice::StackName;

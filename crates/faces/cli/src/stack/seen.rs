@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::overview::{DeployEnd, DeployPhase, DeployProgress, DeployStep, FailureReport, ProgressRow};
+use skep_model::monitoring::overview::{
+    DeployEnd, DeployPhase, DeployProgress, DeployStep, FailureReport, ProgressRow,
+};
 
 use super::display::Row;
 use super::words;

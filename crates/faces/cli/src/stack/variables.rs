@@ -9,10 +9,10 @@ use clap::{Args, Subcommand, ValueHint};
 use serde_json::json;
 use skep_api::stack::{VariableList, VariableRow};
 use skep_compose::{Files, MemoryFiles, Options, limits, load_literal_variables};
-use skep_model::overview::StackRow;
-use skep_model::stack::plan::HIDDEN;
-use skep_model::stack::previews::{ALL, PreviewIdentity, split};
-use skep_model::stack::variables::{StackVariable, VariableChange, Variables, check_name};
+use skep_model::deploys::stack::plan::HIDDEN;
+use skep_model::deploys::stack::previews::{ALL, PreviewIdentity, split};
+use skep_model::deploys::stack::variables::{StackVariable, VariableChange, Variables, check_name};
+use skep_model::monitoring::overview::StackRow;
 
 use super::change::Change;
 use super::choice::OnStack;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use skep_model::overview::{DeployEnd, DeployProgress, StackDetail, Tone};
+use skep_model::monitoring::overview::{DeployEnd, DeployProgress, StackDetail, Tone};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;

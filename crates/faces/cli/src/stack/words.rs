@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::overview::{DeployEnd, FailureReport, StackDetail, StackMember, Tone};
-use skep_model::stack::plan::{DataPlan, FieldChange, HIDDEN, PlannedAction, ServicePlan, StackPlan};
+use skep_model::deploys::stack::plan::{DataPlan, FieldChange, HIDDEN, PlannedAction, ServicePlan, StackPlan};
+use skep_model::monitoring::overview::{DeployEnd, FailureReport, StackDetail, StackMember, Tone};
 
 use crate::output::{Line, count};
 use crate::time;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_api::event::Message;
 use skep_model::Timestamp;
-use skep_model::overview::{BlobRow, RevisionRow};
+use skep_model::monitoring::overview::{BlobRow, RevisionRow};
 use tokio::sync::mpsc::Sender;
 
 use super::pages::{blob, revision};

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::anywhere::PathKind;
-use skep_model::overview::{
+use skep_model::monitoring::overview::{
     AutomationRow, BlobRow, Overview, RevisionRow, SnapshotRow, TaskRow, Tone, VolumeRow, each,
 };
-use skep_model::usage::Usage;
+use skep_model::monitoring::usage::Usage;
+use skep_model::networking::anywhere::PathKind;
 
 use super::row::{Kind, Row, Target, bytes, percent};
 use super::traffic;

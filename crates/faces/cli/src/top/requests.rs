@@ -12,7 +12,7 @@ use skep_api::ObjectVersion;
 use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted};
 use skep_api::node::Node;
 use skep_api::swarm::Swarm;
-use skep_model::overview::LogLine;
+use skep_model::monitoring::overview::LogLine;
 use tokio::io::{AsyncBufRead, Lines};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch::Receiver;

@@ -1,6 +1,6 @@
 //! A table row of `skep top`: its cells, the object that it stands for, and the formatting of its numbers.
 
-use skep_model::usage::Usage;
+use skep_model::monitoring::usage::Usage;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) enum Kind {

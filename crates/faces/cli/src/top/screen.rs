@@ -2,8 +2,8 @@
 //! codes.
 
 use crossterm::style::{StyledContent, Stylize};
-use skep_model::automation::Feature;
-use skep_model::overview::{NodeRowState, TaskRowState, Tone, each};
+use skep_model::deploys::automation::Feature;
+use skep_model::monitoring::overview::{NodeRowState, TaskRowState, Tone, each};
 use skep_model::text::plain;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -163,11 +163,11 @@ fn last_line(state: &State) -> String {
 #[cfg(test)]
 mod tests {
     use crossterm::event::KeyCode;
-    use skep_model::overview::{
+    use skep_model::monitoring::overview::{
         AutomationRow, Health, NodeRow, ServiceRow, SnapshotRow, StackRow, TrafficRow, VolumeRow,
     };
-    use skep_model::timeline::TimelineEntry;
-    use skep_model::usage::RequestCounts;
+    use skep_model::monitoring::timeline::TimelineEntry;
+    use skep_model::monitoring::usage::RequestCounts;
 
     use super::super::pages::snapshot;
     use super::super::state::{Effect, News};

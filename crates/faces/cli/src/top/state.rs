@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use crossterm::event::KeyCode;
-use skep_model::automation::Feature;
-use skep_model::overview::Overview;
+use skep_model::deploys::automation::Feature;
+use skep_model::monitoring::overview::Overview;
 
 use super::pages::{Action, JUMPS, Page};
 use super::row::{Kind, Row, Target};

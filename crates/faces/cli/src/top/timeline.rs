@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use skep_model::overview::Tone;
-use skep_model::timeline::TimelineEntry;
+use skep_model::monitoring::overview::Tone;
+use skep_model::monitoring::timeline::TimelineEntry;
 use tokio::sync::mpsc::Sender;
 
 use super::row::{Row, Target};

@@ -1,7 +1,7 @@
 //! Formats the requests, errors and latency of services and their routes as cells and rows of `skep top`.
 
-use skep_model::overview::{Overview, Tone, each};
-use skep_model::usage::RequestCounts;
+use skep_model::monitoring::overview::{Overview, Tone, each};
+use skep_model::monitoring::usage::RequestCounts;
 
 use super::row::{Kind, Row, percent};
 

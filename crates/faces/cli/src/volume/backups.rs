@@ -4,8 +4,8 @@ use anyhow::{Context, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted, SnapshotList};
-use skep_model::backup::SWARM_STATE;
-use skep_model::overview::VolumeRow;
+use skep_model::data::backup::SWARM_STATE;
+use skep_model::monitoring::overview::VolumeRow;
 
 use super::runs::{self, RUNS};
 use super::words::ListedSnapshot;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use skep_api::backup::SnapshotList;
-use skep_model::overview::{EarlierStateKind, SnapshotRow, StateRow, VolumeRow};
+use skep_model::monitoring::overview::{EarlierStateKind, SnapshotRow, StateRow, VolumeRow};
 use skep_model::size::format_bytes;
 use skep_model::text::plain;
 

@@ -14,7 +14,7 @@ use hyper::body::Frame;
 use skep_api::volume_home::Effect;
 use skep_api::volume_transfer::TransferTarget;
 use skep_model::Labels;
-use skep_model::seed::SINGLE_FILE;
+use skep_model::data::seed::SINGLE_FILE;
 use skep_os::blocking;
 use tokio::sync::mpsc;
 

@@ -1,7 +1,7 @@
 //! Follows the move of a volume to another node until it has ended.
 
 use anyhow::{Context, anyhow};
-use skep_model::overview::VolumeRow;
+use skep_model::monitoring::overview::VolumeRow;
 use skep_model::text::plain;
 
 use super::progress::{Display, Poller, Step};
@@ -35,7 +35,7 @@ fn outcome(volume: &VolumeRow, target: &str) -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::overview::FailedMove;
+    use skep_model::monitoring::overview::FailedMove;
 
     use super::*;
 

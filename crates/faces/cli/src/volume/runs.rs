@@ -1,8 +1,8 @@
 //! Follows a backup or a restore until it has ended, and reports its result for each volume.
 
 use anyhow::{Context, bail};
-use skep_model::backup::SWARM_STATE;
-use skep_model::overview::{JobRow, JobRowState, RunRow, RunRowState};
+use skep_model::data::backup::SWARM_STATE;
+use skep_model::monitoring::overview::{JobRow, JobRowState, RunRow, RunRowState};
 use skep_model::text::plain;
 
 use super::progress::{Display, Poller, Step};
@@ -26,7 +26,7 @@ pub(crate) async fn follow(api: &Api, id: &str, quiet: bool) -> anyhow::Result<R
 }
 
 fn subject(job: &JobRow) -> &str {
-    skep_model::backup::subject(&job.volume)
+    skep_model::data::backup::subject(&job.volume)
 }
 
 pub(crate) fn step(job: &JobRow) -> Step {

@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use skep_api::backup::RestoreRequest;
-use skep_model::overview::{EarlierStateKind, VolumeRow, VolumeState};
+use skep_model::monitoring::overview::{EarlierStateKind, VolumeRow, VolumeState};
 use skep_model::text::plain;
 
 use super::backups::{self, Waiting};

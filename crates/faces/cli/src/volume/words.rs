@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use skep_api::container::human_duration;
-use skep_model::overview::{
+use skep_model::monitoring::overview::{
     BackupRow, BlockCopyState, CopyRow, DrainPreview, DrainedVolume, FailedBackup, JobRow, ReplicationRow, SnapshotRow,
     StandbyRow, TargetRow, VolumeRow,
 };

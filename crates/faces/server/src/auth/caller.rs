@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use skep_model::Timestamp;
-use skep_model::access::{Account, Role};
-use skep_model::stack::git::GitIdentity;
+use skep_model::admin::access::{Account, Role};
+use skep_model::deploys::stack::git::GitIdentity;
 use skep_node::Node;
 use skep_os::clock::now;
 use skep_store::View;

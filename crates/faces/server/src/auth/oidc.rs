@@ -14,8 +14,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use reqwest::Url;
 use serde_json::Value;
 use skep_api::session::OidcStart;
-use skep_model::access::Role;
-use skep_model::settings::{self, Settings};
+use skep_model::admin::access::Role;
+use skep_model::admin::settings::{self, Settings};
 use skep_telemetry::http;
 
 use self::id_token::IdToken;

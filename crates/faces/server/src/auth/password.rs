@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use argon2::{Argon2, PasswordHasher, PasswordVerifier};
 use http::StatusCode;
-use skep_model::access::Account;
+use skep_model::admin::access::Account;
 use skep_os::clock::monotonic;
 use skep_os::locked;
 use tokio::sync::Semaphore;
@@ -31,7 +31,7 @@ async fn compute<T: Send + 'static>(work: impl FnOnce(Argon2<'_>) -> T + Send + 
 }
 
 pub(crate) async fn hash(password: String) -> Result<String> {
-    skep_model::access::check_password(&password).map_err(|error| ApiError::invalid(error.to_string()))?;
+    skep_model::admin::access::check_password(&password).map_err(|error| ApiError::invalid(error.to_string()))?;
     let hash = compute(move |argon| argon.hash_password(password.as_bytes()).map(|hash| hash.to_string())).await;
     hash.map_err(|error| ApiError::internal(format!("cannot hash the password: {error}")))
 }

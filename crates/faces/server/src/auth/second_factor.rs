@@ -6,7 +6,7 @@ use std::time::Duration;
 use qrcodegen::{QrCode, QrCodeEcc};
 use skep_api::session::Enrolment;
 use skep_model::Timestamp;
-use skep_model::access::SecondFactor;
+use skep_model::admin::access::SecondFactor;
 use totp_rs::{Builder, Secret};
 
 use super::token;

@@ -9,11 +9,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
-use skep_model::access::{Account, EndedSession, OpenSession, Role, SessionKey};
-use skep_model::resource::ONLY;
-use skep_model::settings::{
+use skep_model::admin::access::{Account, EndedSession, OpenSession, Role, SessionKey};
+use skep_model::admin::settings::{
     DASHBOARD_SESSION, OIDC_CLAIM, OIDC_CLIENT_ID, OIDC_EMAIL_DOMAINS, OIDC_ISSUER, OIDC_ROLES,
 };
+use skep_model::resource::ONLY;
 use skep_store::View;
 
 use super::token;

@@ -9,8 +9,8 @@ use skep_api::container::{
 use skep_api::network::{EndpointIpam, EndpointSettings, mac_text};
 use skep_engine::container::{ContainerRecord, ContainerState, MountRecord, Status};
 use skep_model::Timestamp;
-use skep_model::container::{HostConfig, PortBinding, StringOrList};
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, Sandbox};
+use skep_model::containers::container::{HostConfig, PortBinding, StringOrList};
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest, Sandbox};
 
 pub(crate) fn state(state: &ContainerState) -> State {
     State {

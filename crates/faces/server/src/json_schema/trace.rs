@@ -41,10 +41,12 @@ impl Run {
     }
 }
 
-/// Turns `skep_api::service::policy::Placement` into `service.Placement`.
+/// Turns `skep_api::service::policy::Placement` into `service.Placement`. The folders of `skep_model` are left out,
+/// so that published names do not depend on them.
 pub(super) fn component_name(path: &str) -> String {
     let parts = Vec::from_iter(path.split("::"));
-    format!("{}.{}", parts[1], parts[parts.len() - 1])
+    let module = if parts[0] == "skep_model" && parts.len() > 3 { parts[2] } else { parts[1] };
+    format!("{module}.{}", parts[parts.len() - 1])
 }
 
 struct Tracer<'a> {

@@ -11,7 +11,7 @@ use http::HeaderMap;
 use skep_access::kubernetes::{Action, User, authorize, impersonate, user_of_token};
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 use skep_os::clock::now;
 use skep_store::View;
 

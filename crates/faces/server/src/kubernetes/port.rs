@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 use skep_node::Node;
 use tokio::net::TcpListener;
 use tokio::sync::watch;

@@ -11,7 +11,7 @@ use skep_kube::serving::query::Query;
 use skep_kube::serving::shape::Shape;
 use skep_kube::serving::target::{Operation, Target};
 use skep_kubeapi::Status;
-use skep_model::settings::METRICS_ENABLED;
+use skep_model::admin::settings::METRICS_ENABLED;
 use skep_os::clock::now;
 use skep_os::locked;
 

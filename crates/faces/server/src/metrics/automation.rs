@@ -1,12 +1,12 @@
 //! The metrics of automation and quotas. Every manager reports all of them.
 
 use skep_model::Timestamp;
-use skep_model::automation::AutomationRecord;
-use skep_model::automation::cron::RunState;
-use skep_model::automation::scale::Scale;
-use skep_model::load::Comparison;
-use skep_model::overview::QuotaAmounts;
-use skep_model::service::Service;
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::deploys::automation::cron::RunState;
+use skep_model::deploys::automation::scale::Scale;
+use skep_model::monitoring::overview::QuotaAmounts;
+use skep_model::routing::load::Comparison;
+use skep_model::services::service::Service;
 use skep_monitor::automation::features;
 use skep_store::View;
 

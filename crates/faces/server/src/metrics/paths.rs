@@ -1,7 +1,7 @@
 //! Prometheus metrics of the network paths from this host to other hosts. They exist with the setting
 //! `network.anywhere`, which connects hosts behind NAT.
 
-use skep_model::anywhere::{HostPaths, PathKind, PeerPath};
+use skep_model::networking::anywhere::{HostPaths, PathKind, PeerPath};
 
 use super::Page;
 

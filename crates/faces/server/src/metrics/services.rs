@@ -2,7 +2,7 @@
 
 use skep_control::census::Census;
 use skep_model::STACK_LABEL;
-use skep_model::service::{Service, UpdateState};
+use skep_model::services::service::{Service, UpdateState};
 use skep_store::View;
 
 use super::Page;

@@ -1,6 +1,6 @@
 //! The metrics of stacks. Every manager reports all of them.
 
-use skep_model::overview::{StackRow, Tone};
+use skep_model::monitoring::overview::{StackRow, Tone};
 use skep_os::clock::now;
 use skep_store::View;
 

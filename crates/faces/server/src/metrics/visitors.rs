@@ -1,7 +1,7 @@
 //! Prometheus metrics of how visitors are served: the proxy's routes, the states of services, and the health signals
 //! that are abnormal. Every manager reports all of them.
 
-use skep_model::usage::RequestCounts;
+use skep_model::monitoring::usage::RequestCounts;
 use skep_os::locked;
 
 use super::Page;

@@ -1,8 +1,8 @@
 //! Prometheus metrics of services' volumes, with their backups and standby copies. Every manager reports all of them.
 
 use skep_model::Timestamp;
-use skep_model::backup::{SWARM_STATE, TargetSlot};
-use skep_model::overview::{BackupRow, VolumeRow};
+use skep_model::data::backup::{SWARM_STATE, TargetSlot};
+use skep_model::monitoring::overview::{BackupRow, VolumeRow};
 use skep_os::clock::now;
 use skep_store::View;
 

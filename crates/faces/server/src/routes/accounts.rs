@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use skep_access::Intent;
 use skep_api::account::{self as api, AccountUpdate, CreatedToken, NewAccount, NewToken};
 use skep_api::volume_home::Effect;
-use skep_model::access::{Account, Token};
+use skep_model::admin::access::{Account, Token};
 use skep_model::resource::{ResourceKey, Stored};
 use skep_monitor::sentences;
 

@@ -6,10 +6,10 @@ use axum::Json;
 use axum::extract::State;
 use skep_access::Intent;
 use skep_api::monitoring::{Alert, Delivery, NewSilence, SilenceRow};
-use skep_model::alerts::Silence;
+use skep_model::admin::settings::ALERTS_HEARTBEAT;
 use skep_model::error::sentence;
+use skep_model::monitoring::alerts::Silence;
 use skep_model::resource::{Resource, ResourceKey};
-use skep_model::settings::ALERTS_HEARTBEAT;
 use skep_monitor::alerts::cause_of;
 use skep_monitor::silences::silenced_until;
 use skep_os::clock::now;
@@ -106,7 +106,7 @@ async fn test_alert(State(state): State<ServerState>) -> Result<Json<Vec<Deliver
     if results.is_empty() {
         return Err(ApiError::invalid(format!(
             "there is no channel: set one of {}",
-            skep_model::settings::ALERT_CHANNELS.map(|setting| setting.key).join(", ")
+            skep_model::admin::settings::ALERT_CHANNELS.map(|setting| setting.key).join(", ")
         )));
     }
     Ok(Json(results))

@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::Intent;
 use skep_api::automation::RunRequested;
-use skep_model::overview::{AutomationDetail, AutomationRow};
+use skep_model::monitoring::overview::{AutomationDetail, AutomationRow};
 use skep_monitor::automation;
 use skep_os::clock::now;
 

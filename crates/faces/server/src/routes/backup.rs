@@ -14,7 +14,7 @@ use skep_access::Intent;
 use skep_api::backup::{RecoveryPlan, RestoreSwarmRequest};
 use skep_api::go_json;
 use skep_api::volume_home::Effect;
-use skep_model::overview::RecoveryRow;
+use skep_model::monitoring::overview::RecoveryRow;
 use skep_node::{BackupKey, RestoreRequest, StateInTarget};
 
 use super::backup_target::{TARGET_BYTES, address};

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use skep_access::{snapshot_path, snapshot_to_read};
-use skep_model::overview::SnapshotFile;
+use skep_model::monitoring::overview::SnapshotFile;
 use skep_node::SnapshotPath;
 
 use super::backup_target::{SECOND, slot};

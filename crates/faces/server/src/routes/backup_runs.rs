@@ -5,8 +5,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::{Intent, Selection, VolumeRestoreRequest};
 use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted};
-use skep_model::backup::TargetSlot;
-use skep_model::overview::RunRow;
+use skep_model::data::backup::TargetSlot;
+use skep_model::monitoring::overview::RunRow;
 use skep_monitor::runs;
 
 use crate::door::Door;

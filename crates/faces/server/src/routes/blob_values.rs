@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::State;
 use skep_access::{BlobKind, Intent};
 use skep_api::stack::SetReply;
-use skep_model::overview::BlobRow;
-use skep_model::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretBytes};
+use skep_model::containers::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretBytes};
+use skep_model::monitoring::overview::BlobRow;
 use skep_monitor::blobs;
 
 use crate::door::Door;

@@ -13,7 +13,7 @@ use skep_api::version::ApiVersion;
 use skep_engine::container::{ContainerRecord, CreateRequest, ListOptions, RemoveOptions, Status, UpdateRequest};
 use skep_model::Timestamp;
 use skep_model::labels::{self, Object};
-use skep_model::sandbox::EndpointRequest;
+use skep_model::worker::sandbox::EndpointRequest;
 use skep_os::clock::now;
 
 use crate::convert;

@@ -5,7 +5,7 @@ use axum::Json;
 use axum::extract::State;
 use futures_util::future::join_all;
 use skep_control::doctor::ProbedHost;
-use skep_model::doctor::{Diagnosis, Exposure, Finding, HostCheck, ProbeReport, ProbeRequest};
+use skep_model::networking::doctor::{Diagnosis, Exposure, Finding, HostCheck, ProbeReport, ProbeRequest};
 use skep_os::clock::now;
 
 use crate::error::{ApiError, Result};

@@ -124,8 +124,9 @@ async fn create(State(state): State<ServerState>, query: Params, request: Reques
     }
     let auth = registry_auth(request.headers());
     let reference = join_reference(image.strip_suffix(':').unwrap_or(image), query.text("tag"))?;
-    let parsed: skep_model::reference::Reference =
-        reference.parse().map_err(|e: skep_model::reference::InvalidReference| ApiError::invalid(e.to_string()))?;
+    let parsed: skep_model::containers::reference::Reference = reference
+        .parse()
+        .map_err(|e: skep_model::containers::reference::InvalidReference| ApiError::invalid(e.to_string()))?;
     let platform = Some(query.text("platform").to_owned()).filter(|p| !p.is_empty());
     let images = state.images().clone();
     let (sender, lines) = channel();
@@ -223,7 +224,7 @@ async fn save_many(State(state): State<ServerState>, query: Params) -> Result<Re
 async fn commit(State(state): State<ServerState>, query: Params, RawJson(body): RawJson) -> Result<Response> {
     let record = state.engine().inspect(query.text("container"))?;
     let mut config = record.config.clone();
-    let given: skep_model::container::ContainerConfig = skep_api::go_json::decode(&body)?;
+    let given: skep_model::containers::container::ContainerConfig = skep_api::go_json::decode(&body)?;
     merge_config(&mut config, given);
     let options = CommitOptions {
         reference: new_name(&query)?,
@@ -249,7 +250,10 @@ async fn commit(State(state): State<ServerState>, query: Params, RawJson(body): 
 }
 
 /// Merges the configuration in a commit's body into the container's.
-fn merge_config(config: &mut skep_model::container::ContainerConfig, given: skep_model::container::ContainerConfig) {
+fn merge_config(
+    config: &mut skep_model::containers::container::ContainerConfig,
+    given: skep_model::containers::container::ContainerConfig,
+) {
     config.env.extend(given.env);
     config.labels.extend(given.labels);
     config.exposed_ports.extend(given.exposed_ports);

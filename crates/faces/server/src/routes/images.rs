@@ -8,7 +8,7 @@ use skep_api::image::{PruneReport, Summary};
 use skep_api::{ApiVersion, ConvertError, Filters};
 use skep_engine::container::ListOptions;
 use skep_image::{ContainerUse, Filters as ImageFilters, ImageId, RemoveOptions};
-use skep_model::reference::is_digest;
+use skep_model::containers::reference::is_digest;
 
 use crate::convert;
 use crate::error::{ApiError, Result};
@@ -216,8 +216,9 @@ async fn distribution(
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let reference: skep_model::reference::Reference =
-        name.parse().map_err(|e: skep_model::reference::InvalidReference| ConvertError::Invalid(e.to_string()))?;
+    let reference: skep_model::containers::reference::Reference = name
+        .parse()
+        .map_err(|e: skep_model::containers::reference::InvalidReference| ConvertError::Invalid(e.to_string()))?;
     let found = state.node().resolve_image(&reference, registry_auth(&headers)).await?;
     Ok(Json(convert::image::distribution(&found)).into_response())
 }

@@ -8,7 +8,7 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use skep_api::container::{TopResponse, WaitError, WaitResponse};
 use skep_engine::container::{StopOptions, WaitCondition};
-use skep_model::task_error::SUPERVISOR_DIED;
+use skep_model::services::task_error::SUPERVISOR_DIED;
 
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path};

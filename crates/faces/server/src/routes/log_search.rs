@@ -9,9 +9,9 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use skep_api::time::parse_moment;
 use skep_model::STACK_LABEL;
-use skep_model::overview::LogLine;
+use skep_model::monitoring::overview::LogLine;
+use skep_model::monitoring::timeline::{FoundLines, LogSearch};
 use skep_model::text::plain;
-use skep_model::timeline::{FoundLines, LogSearch};
 use skep_node::{LogRequest, LogStream, Node, TaskLog};
 use skep_os::clock::now;
 use tokio_stream::wrappers::ReceiverStream;
@@ -166,7 +166,7 @@ fn matching(node: &Node, log: &TaskLog, wanted: &str) -> Option<LogLine> {
     let view = text.to_lowercase().contains(wanted).then(|| node.view().unwrap_or_default())?;
     let task = view.task(&log.task_id).map_or(log.task_id.to_string(), |task| view.task_name(task));
     let host = view.node(&log.node_id).map_or(log.node_id.as_str(), |node| &node.description.hostname);
-    let source = match log.attributes.get(skep_model::pod::labels::CONTAINER) {
+    let source = match log.attributes.get(skep_model::services::pod::labels::CONTAINER) {
         Some(container) => format!("{task}.{container}@{host}"),
         None => format!("{task}@{host}"),
     };

@@ -12,7 +12,7 @@ use skep_api::upkeep::{
     UpgradeHost, UpgradePlan,
 };
 use skep_installer::{Offer, Staged};
-use skep_model::node::Availability;
+use skep_model::nodes::node::Availability;
 use skep_monitor::maintenance::{drain, upgrade};
 use skep_os::clock::now;
 

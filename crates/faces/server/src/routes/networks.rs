@@ -14,8 +14,8 @@ use skep_api::network::{
 use skep_api::version::ApiVersion;
 use skep_api::{Filters, shape};
 use skep_engine::EventKind;
-use skep_model::network::{HOST_NETWORKS, Network};
-use skep_model::sandbox::{EndpointRequest, LocalNetwork};
+use skep_model::networking::network::{HOST_NETWORKS, Network};
+use skep_model::worker::sandbox::{EndpointRequest, LocalNetwork};
 use skep_model::{Labels, Timestamp};
 use skep_node::NodeError;
 use skep_os::clock::now;
@@ -168,7 +168,7 @@ fn add_task(
     services: &mut BTreeMap<String, ServiceInfo>,
     view: &skep_store::View,
     network: &Network,
-    task: &skep_model::task::Task,
+    task: &skep_model::services::task::Task,
 ) {
     let Some(service) = view.service(&task.service_id) else { return };
     let entry = services.entry(service.spec.name.clone()).or_insert_with(|| {

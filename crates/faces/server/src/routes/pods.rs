@@ -3,7 +3,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use skep_model::overview::PodContainerRow;
+use skep_model::monitoring::overview::PodContainerRow;
 
 use crate::error::Result;
 use crate::extract::Params;

@@ -6,7 +6,7 @@ use axum::extract::State;
 use skep_access::{Intent, ProtectionRequest};
 use skep_api::backup::PolicyRequest;
 use skep_api::volume_home::Effect;
-use skep_model::overview::BackupStatus;
+use skep_model::monitoring::overview::BackupStatus;
 
 use crate::door::Door;
 use crate::error::Result;

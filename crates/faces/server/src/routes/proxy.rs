@@ -4,9 +4,9 @@ use axum::Json;
 use axum::extract::State;
 use skep_access::Intent;
 use skep_api::settings::Changes;
-use skep_model::proxy::{ProxySettings, ProxyStatus};
 use skep_model::resource::ONLY;
-use skep_model::take_over::{Import, Probe, ProbeAnswer};
+use skep_model::routing::proxy::{ProxySettings, ProxyStatus};
+use skep_model::routing::take_over::{Import, Probe, ProbeAnswer};
 
 use super::stacks::progress::lagging_hosts;
 use crate::door::Door;

@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::{Intent, quota_rows};
-use skep_model::overview::{QuotaAmounts, QuotaRow};
-use skep_model::quota::Quota;
+use skep_model::admin::quota::Quota;
+use skep_model::monitoring::overview::{QuotaAmounts, QuotaRow};
 use skep_model::resource::ResourceKey;
 
 use crate::door::Door;

@@ -10,10 +10,10 @@ use skep_access::{Intent, stack_of};
 use skep_api::stack::{ChoreReply, LoginRow};
 use skep_builder::ClassicRequest;
 use skep_image::RegistryAuth;
-use skep_model::access::Role;
-use skep_model::reference::Reference;
-use skep_model::registry_login::RegistryLogin;
-use skep_model::secret::SecretBytes;
+use skep_model::admin::access::Role;
+use skep_model::containers::reference::Reference;
+use skep_model::containers::registry_login::RegistryLogin;
+use skep_model::containers::secret::SecretBytes;
 
 use crate::door::Door;
 use crate::error::{ApiError, Result};

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use skep_model::overview::SearchHit;
+use skep_model::monitoring::overview::SearchHit;
 use skep_monitor::search::MAX_TEXT_BYTES;
 
 use crate::door::Door;

@@ -10,11 +10,11 @@ use skep_api::ApiVersion;
 use skep_api::image::NewestImage;
 use skep_api::service::{Service, ServiceCreateResponse, ServiceSpec, ServiceStatus, ServiceUpdateResponse, VirtualIp};
 use skep_control::census::Census;
-use skep_model::network::HOST_NETWORKS;
-use skep_model::reference::Reference;
-use skep_model::secret::SecretBytes;
-use skep_model::service as model;
-use skep_model::service::ResolutionMode;
+use skep_model::containers::reference::Reference;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::network::HOST_NETWORKS;
+use skep_model::services::service as model;
+use skep_model::services::service::ResolutionMode;
 use skep_monitor::overview::mode_word;
 use skep_store::View;
 
@@ -193,7 +193,7 @@ async fn check(GoJson(body): GoJson<ServiceSpec>) -> Result<Json<ServiceSpec>> {
         return Err(ApiError::invalid(warning));
     }
     let spec = body.try_into()?;
-    skep_model::validate::service(&spec)?;
+    skep_model::deploys::validate::service(&spec)?;
     Ok(Json((&spec).into()))
 }
 

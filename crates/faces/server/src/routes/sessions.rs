@@ -13,10 +13,10 @@ use skep_access::Intent;
 use skep_api::session::{
     Authorization, Enrolment, Identity, OidcStart, PasswordChange, SessionRow, SignIn, SignInMethods, SignedIn,
 };
-use skep_model::access::{Account, OpenSession, Role};
+use skep_model::admin::access::{Account, OpenSession, Role};
+use skep_model::admin::settings::OIDC_ISSUER;
 use skep_model::error::sentence;
 use skep_model::resource::Stored;
-use skep_model::settings::OIDC_ISSUER;
 use skep_node::{audit, node_error};
 use skep_os::clock::now;
 use skep_store::View;

@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::Intent;
 use skep_api::settings::{Changes, Dashboard, Setting};
-use skep_model::settings;
+use skep_model::admin::settings;
 
 use crate::door::Door;
 use crate::error::{ApiError, Result};

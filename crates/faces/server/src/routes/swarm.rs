@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use ipnet::Ipv4Net;
 use skep_access::{Intent, RotateTokens, SigningRoot};
 use skep_api::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec, UnlockKey};
-use skep_model::cluster::ClusterSpec;
 use skep_model::error::RpcCode;
+use skep_model::nodes::cluster::ClusterSpec;
 use skep_node::RootRequest;
 
 use crate::door::Door;

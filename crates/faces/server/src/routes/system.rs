@@ -141,7 +141,7 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
             network: drivers(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"], Interface::NetworkDriver)
                 .await,
             authorization: None,
-            log: skep_model::container::LOG_DRIVERS.map(str::to_owned).to_vec(),
+            log: skep_model::containers::container::LOG_DRIVERS.map(str::to_owned).to_vec(),
         },
         ipv4_forwarding: host.forwarding,
         debug: about.debug,

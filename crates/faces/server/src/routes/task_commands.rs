@@ -9,8 +9,8 @@ use futures_util::StreamExt;
 use skep_engine::EngineError;
 use skep_engine::container::ExecConfig;
 use skep_model::NodeId;
-use skep_model::automation::commands::{CommandRequest, CommandResult};
-use skep_model::automation::cron::append_output;
+use skep_model::deploys::automation::commands::{CommandRequest, CommandResult};
+use skep_model::deploys::automation::cron::append_output;
 
 use crate::extract::OwnJson;
 use crate::remote;

@@ -11,7 +11,7 @@ use skep_api::time::parse_moment;
 use skep_api::{ApiVersion, Filters};
 use skep_engine::container::StdStream;
 use skep_model::error::RpcCode;
-use skep_model::task::TaskState;
+use skep_model::services::task::TaskState;
 use skep_model::{ServiceId, TaskId};
 use skep_monitor::overview::shown_status;
 use skep_node::{LogRequest, TaskLog};
@@ -63,7 +63,7 @@ impl<'a> Selection<'a> {
         Ok(Self { filters, services, nodes, desired, up_to_date })
     }
 
-    fn has(&self, view: &View, task: &skep_model::task::Task) -> bool {
+    fn has(&self, view: &View, task: &skep_model::services::task::Task) -> bool {
         let f = self.filters;
         self.services.as_ref().is_none_or(|ids| ids.contains(&task.service_id))
             && self.nodes.as_ref().is_none_or(|ids| task.node_id.as_ref().is_some_and(|id| ids.contains(id)))
@@ -101,7 +101,7 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Re
     Ok(Json(to_docker(&view, &task)))
 }
 
-fn to_docker(view: &View, task: &skep_model::task::Task) -> Task {
+fn to_docker(view: &View, task: &skep_model::services::task::Task) -> Task {
     let network = |id: &skep_model::NetworkId| view.network(id).map(AsRef::as_ref);
     Task { status: shown_status(view, task).as_ref().into(), ..Task::from_model(task, network) }
 }

@@ -5,8 +5,8 @@ use axum::extract::State;
 use bytes::Bytes;
 use skep_api::time::parse_moment;
 use skep_model::Timestamp;
-use skep_model::crash::CrashReport;
-use skep_model::timeline::{ENTRY_KINDS, EntryKind, TimelineEntry};
+use skep_model::monitoring::timeline::{ENTRY_KINDS, EntryKind, TimelineEntry};
+use skep_model::nodes::crash::CrashReport;
 use skep_monitor::timeline::Query;
 use skep_os::clock::now;
 

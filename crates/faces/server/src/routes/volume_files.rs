@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use skep_api::volume::VolumeFile;
 use skep_engine::volume::VolumeFiles;
-use skep_model::seed::{MAX_SURVEY_BYTES, Survey, SurveyQuery};
+use skep_model::data::seed::{MAX_SURVEY_BYTES, Survey, SurveyQuery};
 use skep_os::try_blocking;
 use tokio_util::io::ReaderStream;
 

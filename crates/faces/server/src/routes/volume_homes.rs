@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::Intent;
 use skep_api::volume_home::{CopyRequest, Effect, ForgetRequest, MoveRequest, SetAsideRequest};
-use skep_model::overview::{DrainPreview, VolumeRow};
+use skep_model::monitoring::overview::{DrainPreview, VolumeRow};
 use skep_monitor::volumes;
 use skep_os::clock::now;
 

@@ -18,7 +18,7 @@ use skep_access::{Destination, Intent, Reading, Transfer, TransferPlan, plan_exp
 use skep_api::volume_home::Effect;
 use skep_api::volume_transfer::{TransferLine, TransferTarget};
 use skep_model::VolumeId;
-use skep_model::volume::{HostVolumes, Marker};
+use skep_model::data::volume::{HostVolumes, Marker};
 use skep_node::node_error;
 use skep_node::transfer::{Source, Stage};
 use skep_store::View;

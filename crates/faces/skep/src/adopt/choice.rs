@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use skep_model::STACK_LABEL;
-use skep_model::extras::volumes::is_generated_name;
+use skep_model::services::extras::volumes::is_generated_name;
 
 use super::source::{Object, volumes_of};
 

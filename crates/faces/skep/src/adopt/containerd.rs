@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use serde_json::{Value, json};
 use skep_image::Digest;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use super::bolt::{self, Pair};
 

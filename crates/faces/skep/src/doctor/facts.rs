@@ -10,8 +10,8 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use skep_model::crash::Crash;
-use skep_model::doctor::{Feature, Finding};
+use skep_model::networking::doctor::{Feature, Finding};
+use skep_model::nodes::crash::Crash;
 
 use super::configuration::{self, Configuration};
 use super::parse;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 use skep_engine::apparmor::{DEFAULT_PROFILE, Support};
-use skep_model::crash::Crash;
-use skep_model::disk::{Mark, Space};
-use skep_model::doctor::Feature;
+use skep_model::networking::doctor::Feature;
+use skep_model::nodes::crash::Crash;
+use skep_model::nodes::disk::{Mark, Space};
 
 use super::configuration::Configuration;
 use super::facts::{Facts, Port};
@@ -441,7 +441,7 @@ mod tests {
             f.configuration.exposed = vec!["tcp://0.0.0.0:2375".into()];
         };
         assert_eq!(only(open), ("configuration", Warning));
-        let rule = skep_model::doctor::Finding {
+        let rule = skep_model::networking::doctor::Finding {
             wrong: true,
             says: "chain forward drops".into(),
             advice: "add a rule".into(),

@@ -8,7 +8,7 @@ use super::findings::{Finding, State};
 /// Rules that cannot be read are reported by the check of containers' packets.
 pub(super) fn examine() -> Vec<Finding> {
     let rules = skep_net::closed_ports(&Inbound::visitors()).unwrap_or_default();
-    let warning = |rule: skep_model::doctor::Finding| Finding {
+    let warning = |rule: skep_model::networking::doctor::Finding| Finding {
         check: skep_provision::host::WEB_PORTS_CHECK,
         state: State::Warning,
         says: format!("{}, so visitors do not reach the proxy", rule.says),

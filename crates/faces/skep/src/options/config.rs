@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use skep_model::container::Ulimit;
-use skep_model::generic::{self, GenericResource};
+use skep_model::containers::container::Ulimit;
+use skep_model::nodes::generic::{self, GenericResource};
 use skep_net::AddressPool;
 use skep_server::TlsFiles;
 

@@ -3,7 +3,7 @@
 //! Both notations become the same JSON value, so that they can be compared and read into one structure.
 
 use serde_json::{Map, Value, json};
-use skep_model::container::Ulimit;
+use skep_model::containers::container::Ulimit;
 use skep_model::size::parse_bytes;
 use skep_model::text::parse_go_bool;
 

@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use serde_json::Value;
 use skep_image::{ImageStore, ImageStoreConfig, ProgressSender};
 use skep_mirror::{Receiver, RoundKind};
-use skep_model::extras::volumes::is_generated_name;
+use skep_model::services::extras::volumes::is_generated_name;
 use skep_os::file::{Durability, write_private};
 use skep_provision::takeover::{HostPlan, Place, Record};
 

@@ -7,9 +7,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
-use skep_model::doctor::Finding;
-use skep_model::network::GWBRIDGE_NETWORK_NAME;
-use skep_model::service::Protocol;
+use skep_model::networking::doctor::Finding;
+use skep_model::networking::network::GWBRIDGE_NETWORK_NAME;
+use skep_model::services::service::Protocol;
 use skep_net::Inbound;
 use skep_provision::json::items;
 use skep_provision::network::Port;

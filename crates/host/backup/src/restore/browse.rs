@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{IndexedFullStatus, Repository, TreeId};
-use skep_model::overview::SnapshotFile;
+use skep_model::monitoring::overview::SnapshotFile;
 
 use crate::error::{Error, Result};
 use crate::job::Outcome;

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use rustic_core::repofile::SnapshotFile;
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
-use skep_model::backup::Snapshot;
+use skep_model::data::backup::Snapshot;
 
 pub(crate) use self::browse::browse;
 use crate::error::{Error, ErrorKind, Result};

@@ -12,7 +12,7 @@ use rustic_core::repofile::{Node, NodeType};
 use rustic_core::{IndexedFullStatus, TreeId};
 use rustix::fs::{AtFlags, linkat};
 use rustix::io::Errno;
-use skep_model::seed::names::JOURNAL_SUFFIXES;
+use skep_model::data::seed::names::JOURNAL_SUFFIXES;
 
 use super::browse::find;
 use super::content::{self, Output, Piece, Queue};

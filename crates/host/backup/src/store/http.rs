@@ -12,7 +12,7 @@ use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
-use skep_model::backup::S3Target;
+use skep_model::data::backup::S3Target;
 
 use crate::error::{Error, Result};
 

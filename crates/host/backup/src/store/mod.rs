@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skep_model::backup::{Target, check_word};
+use skep_model::data::backup::{Target, check_word};
 
 pub(crate) use self::patience::Patience;
 use crate::error::{Error, Result};

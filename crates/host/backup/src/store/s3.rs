@@ -9,7 +9,7 @@ use object_store::client::{HttpError, HttpErrorKind};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
-use skep_model::backup::{Credential, S3Target, check_word};
+use skep_model::data::backup::{Credential, S3Target, check_word};
 use tokio::runtime::Runtime;
 
 use super::http::Client;

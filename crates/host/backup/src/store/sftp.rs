@@ -10,7 +10,7 @@ use russh_sftp::client::RawSftpSession;
 use russh_sftp::client::error::Error as SftpError;
 use russh_sftp::extensions::FSYNC;
 use russh_sftp::protocol::{File, FileAttributes, OpenFlags, StatusCode};
-use skep_model::backup::SftpTarget;
+use skep_model::data::backup::SftpTarget;
 use tokio::runtime::Runtime;
 
 use super::ssh::Ssh;

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, memfd_create};
-use skep_model::backup::SftpTarget;
+use skep_model::data::backup::SftpTarget;
 use skep_os::locked;
 use tokio::io::{AsyncReadExt, Join};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};

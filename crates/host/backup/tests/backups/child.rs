@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, kill_process, prlimit};
 use skep_backup::{Action, Child, ErrorKind, Event, Job, Outcome, Phase, Signal, perform};
-use skep_model::backup::Consistency;
+use skep_model::data::backup::Consistency;
 
 use crate::files::{assert_same, files_in, noise};
 use crate::fixture::{Fixture, NAME, Process, assert_fails, snapshot_of, wait_until};

@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use skep_backup::{ErrorKind, Listing, Outcome, hook};
-use skep_model::backup::{Credential, RecoveryKey, Retention, S3Target, Snapshot, Target};
+use skep_model::data::backup::{Credential, RecoveryKey, Retention, S3Target, Snapshot, Target};
 
 use crate::files::{assert_same, files_in, noise};
 use crate::fixture::{Fixture, NAME, Process, assert_fails, execute, output_of, snapshot_of, wait_until};

@@ -15,7 +15,7 @@ use skep_backup::{
     Action, Backup, ErrorKind, Event, Expiry, Job, Listing, Outcome, Repository, Result, Signal, Source,
 };
 use skep_model::Timestamp;
-use skep_model::backup::{Details, RecoveryKey, Retention, SWARM_STATE, Snapshot, Target};
+use skep_model::data::backup::{Details, RecoveryKey, Retention, SWARM_STATE, Snapshot, Target};
 use tempfile::TempDir;
 
 pub(crate) const NAME: &str = "shop_db";

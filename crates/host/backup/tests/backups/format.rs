@@ -11,7 +11,7 @@ use rustic_cdc::{Rabin64, RollingHash64};
 use rustic_core::repofile::MasterKey;
 use skep_backup::{Action, Backup, ErrorKind, Outcome, Source, hook};
 use skep_model::Timestamp;
-use skep_model::backup::{Consistency, Credential, Details, S3Target, SftpTarget, Target};
+use skep_model::data::backup::{Consistency, Credential, Details, S3Target, SftpTarget, Target};
 
 use crate::files::{SPARSE_BYTES, assert_same, files_in, make_awkward, noise};
 use crate::fixture::{Fixture, NAME, assert_fails, execute, output_of, snapshot_of};

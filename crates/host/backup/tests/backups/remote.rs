@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skep_backup::ErrorKind;
-use skep_model::backup::{Retention, S3Target, SftpTarget, Target};
+use skep_model::data::backup::{Retention, S3Target, SftpTarget, Target};
 
 use crate::files::{assert_same, noise};
 use crate::fixture::{Fixture, NAME, assert_fails, snapshot_of, wait_until};

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use skep_model::backup::{Credential, S3Target, SftpTarget, Target};
+use skep_model::data::backup::{Credential, S3Target, SftpTarget, Target};
 
 use crate::fixture::{Fixture, NAME, Process, output_of, wait_until};
 

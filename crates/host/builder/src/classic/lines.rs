@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use crate::error::Result;
 use crate::export::{Exported, IMAGE_ID};

@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use skep_image::RegistryAuth;
-use skep_model::container::Ulimit;
+use skep_model::containers::container::Ulimit;
 
 use crate::error::{Result, invalid, unsupported};
 use crate::export::Outputs;

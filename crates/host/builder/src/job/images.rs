@@ -7,7 +7,7 @@ use serde_json::Value;
 use skep_build::key;
 use skep_image::{DiffId, ImageError, Lease, PullOptions, RegistryAuth, check_platform, normalize_platform};
 use skep_model::Timestamp;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_outbound::retry::{PATIENCE, patiently};
 
 use super::{Job, Snapshot};

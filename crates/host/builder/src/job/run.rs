@@ -11,10 +11,10 @@ use skep_build::tree::{is_directory, resolve};
 use skep_engine::container::{MountRecord, StdStream, TaskFile};
 use skep_engine::{BuildStep, StepEnd, Workspace};
 use skep_image::Lease;
-use skep_model::container::{DeviceRequest, StringOrList};
-use skep_model::disk::{Mark, Space};
-use skep_model::node::BUILDER_LABEL;
-use skep_model::secret::SecretBytes;
+use skep_model::containers::container::{DeviceRequest, StringOrList};
+use skep_model::containers::secret::SecretBytes;
+use skep_model::nodes::disk::{Mark, Space};
+use skep_model::nodes::node::BUILDER_LABEL;
 use tokio_util::sync::CancellationToken;
 
 use super::{Content, Job};

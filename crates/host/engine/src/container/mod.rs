@@ -11,10 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
-use skep_model::container::{ContainerConfig, HostConfig};
-use skep_model::lifecycle::Hook;
-use skep_model::pod_setup::{FolderMount, FsGroup, Medium, MessageSource};
-use skep_model::sandbox::{EndpointRequest, Sandbox};
+use skep_model::containers::container::{ContainerConfig, HostConfig};
+use skep_model::kubernetes::pod_setup::{FolderMount, FsGroup, Medium, MessageSource};
+use skep_model::services::lifecycle::Hook;
+use skep_model::worker::sandbox::{EndpointRequest, Sandbox};
 use skep_model::{ContainerId, Timestamp};
 
 pub(crate) use self::network::NetworkChoice;
@@ -76,8 +76,8 @@ pub struct PodPlace {
     pub setup: Option<Box<PlaceSetup>>,
 }
 
-/// The lasting settings of a container in a Kubernetes pod, as in [`skep_model::pod_setup`]. Such a container starts
-/// only with the values for that run.
+/// The lasting settings of a container in a Kubernetes pod, as in [`skep_model::kubernetes::pod_setup`]. Such a
+/// container starts only with the values for that run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlaceSetup {
@@ -93,17 +93,17 @@ pub struct PlaceSetup {
     pub message: MessageSource,
 }
 
-/// A file or folder that came with a task's stack: a [`skep_model::shipped::Shipped`] with its archive.
+/// A file or folder that came with a task's stack: a [`skep_model::containers::shipped::Shipped`] with its archive.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ShippedFiles {
     /// Absolute path in the container.
     pub target: String,
     pub is_seed: bool,
     #[serde(default)]
-    pub rules: skep_model::shipped::FileRules,
+    pub rules: skep_model::containers::shipped::FileRules,
     /// Only in the request. The engine keeps it in a file until the container starts.
     #[serde(skip)]
-    pub archive: skep_model::secret::SecretBytes,
+    pub archive: skep_model::containers::secret::SecretBytes,
 }
 
 /// A secret or config as a file in the container.
@@ -114,7 +114,7 @@ pub struct TaskFile {
     pub uid: u32,
     pub gid: u32,
     pub mode: u32,
-    pub data: skep_model::secret::SecretBytes,
+    pub data: skep_model::containers::secret::SecretBytes,
 }
 
 #[derive(Clone, Debug)]
@@ -519,7 +519,7 @@ pub struct StopOptions {
 #[derive(Clone, Debug, Default)]
 pub struct UpdateRequest {
     pub host_config: HostConfig,
-    pub restart_policy: Option<skep_model::container::ContainerRestartPolicy>,
+    pub restart_policy: Option<skep_model::containers::container::ContainerRestartPolicy>,
 }
 
 /// Default time between the stop signal and SIGKILL.

@@ -1,6 +1,6 @@
 //! The meaning of `HostConfig::network_mode`, which the API and the records on disk have as text.
 
-use skep_model::container::HostConfig;
+use skep_model::containers::container::HostConfig;
 
 /// The network that a user has chosen for a container with `--network`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

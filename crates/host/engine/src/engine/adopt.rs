@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use skep_image::{EventSink, ImageStore, ImageStoreConfig, ObjectKind};
 use skep_model::ContainerId;
-use skep_model::task_error::SUPERVISOR_DIED;
+use skep_model::services::task_error::SUPERVISOR_DIED;
 use skep_os::{locked, try_blocking, write_locked};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -93,7 +93,7 @@ impl Engine {
         let volumes = VolumeStore::open(&config.data_root, sink).await?;
         let (connection, known, reader) = Connection::open(&config).await?;
         let features = crate::spec::HostFeatures {
-            time_namespace: !config.kernel_without.contains(skep_model::kernel::KernelFeature::TimeNamespace)
+            time_namespace: !config.kernel_without.contains(skep_model::nodes::kernel::KernelFeature::TimeNamespace)
                 && crate::kernel::has_time_namespaces(),
             thermal_counters: crate::kernel::thermal_counters(),
             ..crate::cgroup::detect(&config.cgroup_parent, &config.kernel_without)

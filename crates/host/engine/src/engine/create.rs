@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use skep_image::{ImageError, ImageId, check_platform};
 use skep_model::ContainerId;
-use skep_model::container::{ContainerConfig, HostConfig};
-use skep_model::task::START_SCRIPT_LABEL;
+use skep_model::containers::container::{ContainerConfig, HostConfig};
+use skep_model::services::task::START_SCRIPT_LABEL;
 use skep_os::{locked, try_blocking};
 
 use super::merge::{command, merge};
@@ -218,7 +218,7 @@ pub(super) fn no_such_image(error: ImageError, name: &str) -> EngineError {
 
 /// moby's error names the tag that it looked for.
 fn with_tag(name: &str) -> String {
-    name.parse::<skep_model::reference::Reference>().map_or_else(|_| name.to_owned(), |r| r.familiar())
+    name.parse::<skep_model::containers::reference::Reference>().map_or_else(|_| name.to_owned(), |r| r.familiar())
 }
 
 impl From<ImageError> for EngineError {

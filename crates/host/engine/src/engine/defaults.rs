@@ -1,6 +1,6 @@
 //! The daemon's default settings for containers.
 
-use skep_model::container::{HostConfig, Ulimit};
+use skep_model::containers::container::{HostConfig, Ulimit};
 
 use crate::config::ContainerDefaults;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::check::CHECK_TIMED_OUT;
-use skep_model::container::{ContainerConfig, HealthConfig};
+use skep_model::containers::container::{ContainerConfig, HealthConfig};
+use skep_model::services::check::CHECK_TIMED_OUT;
 use skep_os::clock;
 use tokio_util::sync::CancellationToken;
 

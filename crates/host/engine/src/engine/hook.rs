@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use skep_model::backup::hook_words;
+use skep_model::data::backup::hook_words;
 use tokio::io::Interest;
 
 use super::Engine;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::sandbox::{EndpointInfo, EndpointRequest};
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest};
 use skep_os::{try_blocking, write_locked};
 
 use super::Engine;

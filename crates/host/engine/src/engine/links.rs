@@ -4,8 +4,8 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use skep_model::container::HostConfig;
-use skep_model::sandbox::{Sandbox, parse_link};
+use skep_model::containers::container::HostConfig;
+use skep_model::worker::sandbox::{Sandbox, parse_link};
 
 use super::Engine;
 use crate::container::{ContainerRecord, NetworkChoice};

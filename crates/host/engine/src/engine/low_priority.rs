@@ -3,7 +3,7 @@
 //! A nice value would not be enough. It counts only within the daemon's cgroup, which gets as much CPU time as all
 //! containers together.
 
-use skep_model::priority::LOW_CPU_SHARES;
+use skep_model::containers::priority::LOW_CPU_SHARES;
 
 use super::Engine;
 use crate::cgroup::{BACKGROUND, Cgroup};

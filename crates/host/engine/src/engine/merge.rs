@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::container::{ContainerConfig, HealthConfig, StringOrList};
+use skep_model::containers::container::{ContainerConfig, HealthConfig, StringOrList};
 
 use crate::error::{EngineError, Result};
 

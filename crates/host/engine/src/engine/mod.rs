@@ -48,7 +48,7 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use skep_image::{ImageId, ImageStore};
 use skep_model::ContainerId;
-use skep_model::kernel::KernelFeature;
+use skep_model::nodes::kernel::KernelFeature;
 use skep_os::{locked, read_locked, try_blocking, write_locked};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

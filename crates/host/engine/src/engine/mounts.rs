@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use skep_model::ContainerId;
-use skep_model::container::{ContainerConfig, HostConfig, MountPoint};
-use skep_model::extras::volumes::is_generated_name;
+use skep_model::containers::container::{ContainerConfig, HostConfig, MountPoint};
 use skep_model::path::clean;
+use skep_model::services::extras::volumes::is_generated_name;
 use skep_os::try_blocking;
 
 use super::{Engine, docker_root};

@@ -1,13 +1,13 @@
 //! Checks whether a container may mount data that a swarm service keeps on one node, so that the data gets no second
-//! writer. This module collects the facts about the container, and `model::volume::occupancy` decides.
+//! writer. This module collects the facts about the container, and `model::data::volume::occupancy` decides.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use skep_model::container::{ContainerConfig, HostConfig, StringOrList};
+use skep_model::containers::container::{ContainerConfig, HostConfig, StringOrList};
+use skep_model::data::volume::occupancy::{Moment, StartingContainer};
+use skep_model::data::volume::writers::{PlainWriter, Program, is_default_command, is_unguarded};
 use skep_model::path::clean;
-use skep_model::volume::occupancy::{Moment, StartingContainer};
-use skep_model::volume::writers::{PlainWriter, Program, is_default_command, is_unguarded};
 
 use super::Engine;
 use super::shutdown::COMPOSE_PROJECT;

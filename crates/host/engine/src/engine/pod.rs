@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use rustix::mount::MountFlags;
 use skep_model::ContainerId;
-use skep_model::container::ContainerConfig;
+use skep_model::containers::container::ContainerConfig;
 use skep_model::path::clean;
-use skep_model::sandbox::Sandbox;
+use skep_model::worker::sandbox::Sandbox;
 use skep_os::{blocking, try_blocking};
 
 use super::Engine;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use skep_model::lifecycle::{Hook, HookAction};
+use skep_model::services::lifecycle::{Hook, HookAction};
 use skep_os::{clock, locked};
 
 use super::Engine;

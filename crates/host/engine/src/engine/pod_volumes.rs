@@ -8,7 +8,7 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::PathBuf;
 
 use rustix::mount::MountFlags;
-use skep_model::pod_setup::{Medium, ProjectedFiles};
+use skep_model::kubernetes::pod_setup::{Medium, ProjectedFiles};
 use skep_os::locked;
 
 use super::Engine;

@@ -198,7 +198,7 @@ impl Engine {
         let ((), _) = tokio::join!(self.clean_up(container), read);
         self.end_execs(&container.id);
         let message = self.termination_message(container.record(), exit.code != 0).await;
-        let lost_supervisor = container.record().state.error == skep_model::task_error::SUPERVISOR_DIED;
+        let lost_supervisor = container.record().state.error == skep_model::services::task_error::SUPERVISOR_DIED;
         let again = self.record_end(container, exit, oom, message);
         // This comes last: if the daemon is killed before it, the next one learns of the end again.
         let _ = connection.forget(container.id.as_str(), "").await;

@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use skep_model::signals::{ContainerSaturation, Fill, Pressure};
+use skep_model::monitoring::signals::{ContainerSaturation, Fill, Pressure};
 use skep_os::file::text_or_empty;
 use skep_os::locked;
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use skep_model::container::HostConfig;
+use skep_model::containers::container::HostConfig;
 use skep_model::text::parse_go_bool;
 
 use super::Engine;

@@ -8,10 +8,10 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use skep_model::container::ContainerConfig;
+use skep_model::containers::container::ContainerConfig;
+use skep_model::containers::shipped::FileTree;
+use skep_model::data::seed::SINGLE_FILE;
 use skep_model::path::clean;
-use skep_model::seed::SINGLE_FILE;
-use skep_model::shipped::FileTree;
 use skep_os::try_blocking;
 
 use super::Engine;

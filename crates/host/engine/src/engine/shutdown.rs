@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use skep_model::task::NEEDS_LABEL;
+use skep_model::services::task::NEEDS_LABEL;
 use tokio::task::JoinSet;
 
 use super::Engine;

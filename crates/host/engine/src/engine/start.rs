@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use skep_model::sandbox::{EndpointRequest, NetworkMode, PublishRequest, Sandbox, SandboxRequest};
-use skep_model::service::Protocol;
-use skep_model::storage::is_system_path;
+use skep_model::services::service::Protocol;
+use skep_model::services::storage::is_system_path;
+use skep_model::worker::sandbox::{EndpointRequest, NetworkMode, PublishRequest, Sandbox, SandboxRequest};
 use skep_os::{locked, try_blocking};
 
 use super::links::Linked;

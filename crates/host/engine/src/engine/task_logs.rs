@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use skep_model::STACK_LABEL;
-use skep_model::overview::LogLine;
-use skep_model::timeline::{FoundLines, LogSearch};
+use skep_model::monitoring::overview::LogLine;
+use skep_model::monitoring::timeline::{FoundLines, LogSearch};
 
 use super::Engine;
 use crate::container::{ContainerRecord, ListOptions};

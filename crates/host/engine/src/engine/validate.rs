@@ -1,9 +1,9 @@
 //! Validates a new container's settings: applies the [`rules`], and makes the checks that need this host or its other
 //! containers.
 
-use skep_model::container::{ContainerConfig, HostConfig};
+use skep_model::containers::container::{ContainerConfig, HostConfig};
+use skep_model::containers::user_namespace;
 use skep_model::path::clean;
-use skep_model::user_namespace;
 
 use super::{Engine, docker_root};
 use crate::container::NetworkChoice;

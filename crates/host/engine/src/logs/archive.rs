@@ -10,7 +10,7 @@ use std::{fs, io};
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
 use skep_model::clock::removal_time;
-use skep_model::timeline::RETENTION;
+use skep_model::monitoring::timeline::RETENTION;
 
 use super::reader::rotated;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::container::LogConfig;
+use skep_model::containers::container::LogConfig;
 
 /// Options that rotate a log file.
 pub(super) const FILE: [&str; 3] = ["max-size", "max-file", "compress"];

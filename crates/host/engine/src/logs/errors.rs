@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use skep_model::log_level::{LogLevel, log_level};
+use skep_model::monitoring::log_level::{LogLevel, log_level};
 use skep_model::text::plain;
 
 use super::reader::parse;

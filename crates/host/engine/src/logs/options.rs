@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::container::LogConfig;
+use skep_model::containers::container::LogConfig;
 use skep_model::size::parse_size;
 
 use super::default_rotation::{FILE, with_default_limit};
@@ -350,7 +350,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn options_are_parsed_without_a_panic(
-            driver in proptest::sample::select(&skep_model::container::LOG_DRIVERS[..]),
+            driver in proptest::sample::select(&skep_model::containers::container::LOG_DRIVERS[..]),
             key in proptest::sample::select(
                 [&SHARED[..], &FILE, &ATTRIBUTES, &SYSLOG, &SYSLOG_TLS, &gelf::OPTIONS, &fluentd::OPTIONS].concat(),
             ),

@@ -13,9 +13,9 @@ use std::path::Path;
 use memchr::memmem::Finder;
 use memchr::{memchr, memrchr};
 use skep_model::Timestamp;
-use skep_model::overview::LogLine;
+use skep_model::monitoring::overview::LogLine;
+use skep_model::monitoring::timeline::{FoundLines, LogSearch};
 use skep_model::text::plain;
-use skep_model::timeline::{FoundLines, LogSearch};
 
 use super::reader::{open_existing, parse, rotated, unpacked};
 use crate::container::StdStream;

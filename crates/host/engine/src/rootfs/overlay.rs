@@ -12,7 +12,7 @@ use std::path::Path;
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::MountFlags;
 use skep_image::is_incomplete;
-use skep_model::kernel::{DisabledFeatures, KernelFeature};
+use skep_model::nodes::kernel::{DisabledFeatures, KernelFeature};
 use skep_os::file::text_or_empty;
 
 use crate::container::GraphDirs;

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use skep_model::container::{ContainerConfig, ContainerRestartPolicy, HealthConfig, HostConfig};
-use skep_model::sandbox::EndpointRequest;
+use skep_model::containers::container::{ContainerConfig, ContainerRestartPolicy, HealthConfig, HostConfig};
+use skep_model::worker::sandbox::EndpointRequest;
 
 use super::resources::{self, Processors};
 use super::{Refusal, first, invalid, mounts, when};

@@ -1,6 +1,6 @@
 //! Parses and validates `--mount`, `-v` and `--volumes-from`.
 
-use skep_model::container::MountPoint;
+use skep_model::containers::container::MountPoint;
 use skep_model::path::clean;
 
 use super::{Refusal, first, invalid, when};

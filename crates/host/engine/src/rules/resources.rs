@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use skep_model::container::HostConfig;
+use skep_model::containers::container::HostConfig;
 
 use super::{Refusal, first, when};
 

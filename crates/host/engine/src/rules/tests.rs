@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use skep_model::ErrorKind;
-use skep_model::container::{ContainerConfig, HostConfig};
+use skep_model::containers::container::{ContainerConfig, HostConfig};
 
 use super::resources::Processors;
 use super::*;

@@ -1,6 +1,6 @@
 //! Rules of `POST /containers/{id}/update`, and the settings that result.
 
-use skep_model::container::{ContainerRestartPolicy, HostConfig};
+use skep_model::containers::container::{ContainerRestartPolicy, HostConfig};
 
 use super::create::{restart_policy, restarts};
 use super::resources::{self, Processors};

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
-use skep_model::shipped::FileOwner;
+use skep_model::containers::shipped::FileOwner;
 
 /// Name of a file or link until it is complete.
 pub(super) const DRAFT: &str = ".skep-seeding";

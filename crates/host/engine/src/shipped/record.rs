@@ -7,8 +7,8 @@
 use std::io::{self, Read};
 
 use rustix::fs::XattrFlags;
-use skep_model::seed::{Fingerprint, RECORD_FILE, Record, Seeded};
-use skep_model::shipped::{MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES};
+use skep_model::containers::shipped::{MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES};
+use skep_model::data::seed::{Fingerprint, RECORD_FILE, Record, Seeded};
 
 use super::folder::{Folder, Found};
 

@@ -10,8 +10,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Mutex;
 
-use skep_model::seed::{Difference, Seed, State};
-use skep_model::shipped::{Entry, FileOwner, FileRules, FileTree, join, split};
+use skep_model::containers::shipped::{Entry, FileOwner, FileRules, FileTree, join, split};
+use skep_model::data::seed::{Difference, Seed, State};
 
 use super::folder::{Folder, Found, Owner};
 use super::record;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use skep_model::seed::{Fingerprint, RECORD_FILE, Survey, SurveyQuery, names};
-use skep_model::shipped::{ancestors, join, split};
+use skep_model::containers::shipped::{ancestors, join, split};
+use skep_model::data::seed::{Fingerprint, RECORD_FILE, Survey, SurveyQuery, names};
 
 use super::folder::{DRAFT, Folder};
 use super::record;

@@ -3,8 +3,8 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
-use skep_model::seed::{Fingerprint, RECORD_FILE, SINGLE_FILE, SurveyQuery};
-use skep_model::shipped::FileOwner;
+use skep_model::containers::shipped::FileOwner;
+use skep_model::data::seed::{Fingerprint, RECORD_FILE, SINGLE_FILE, SurveyQuery};
 use tempfile::TempDir;
 
 use super::*;

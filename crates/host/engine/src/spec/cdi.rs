@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use skep_model::container::{DeviceMapping, DeviceRequest};
-use skep_model::inventory::GPUS;
+use skep_model::containers::container::{DeviceMapping, DeviceRequest};
+use skep_model::nodes::inventory::GPUS;
 
 use super::devices::{self, Device};
 use super::mounts::SpecMount;

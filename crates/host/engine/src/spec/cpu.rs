@@ -1,6 +1,6 @@
 //! Converts a container's CPU limit, such as `--cpus`, to the quota and period of the kernel's scheduler.
 
-use skep_model::container::HostConfig;
+use skep_model::containers::container::HostConfig;
 
 /// Length of the scheduler's period, in microseconds.
 pub(super) const DEFAULT_CPU_PERIOD: i64 = 100_000;

@@ -4,7 +4,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use skep_model::container::DeviceMapping;
+use skep_model::containers::container::DeviceMapping;
 
 use crate::error::{EngineError, Result};
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use skep_model::container::{HostConfig, Ulimit};
+use skep_model::containers::container::{HostConfig, Ulimit};
 
 use super::cpu::{DEFAULT_CPU_PERIOD, cpu_quota, quota_of};
 use super::devices::Device;

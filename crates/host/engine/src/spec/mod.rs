@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use skep_model::container::{ContainerConfig, HostConfig};
+use skep_model::containers::container::{ContainerConfig, HostConfig};
 
 use user::ResolvedUser;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::container::HostConfig;
+use skep_model::containers::container::HostConfig;
 
 use crate::error::{EngineError, Result};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::container::HostConfig;
+use skep_model::containers::container::HostConfig;
 
 use super::HostFeatures;
 use super::cpu::cpu_quota;

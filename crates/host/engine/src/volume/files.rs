@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 use skep_model::Timestamp;
-use skep_model::seed::{Survey, SurveyQuery};
+use skep_model::data::seed::{Survey, SurveyQuery};
 use skep_os::file::{Durability, put_in_place};
 
 use super::Result;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, open, openat2};
 use rustix::io::Errno;
 use skep_model::Timestamp;
-use skep_model::storage::{COPIED_ONCE, WEB_ROOT};
+use skep_model::services::storage::{COPIED_ONCE, WEB_ROOT};
 
 use super::Populate;
 

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use rustix::fs::{Mode, OFlags, RenameFlags, fsync, open, openat, renameat_with};
 use rustix::io::Errno;
-use skep_model::seed::names::JOURNAL_SUFFIXES;
+use skep_model::data::seed::names::JOURNAL_SUFFIXES;
 
 use super::copy;
 

@@ -26,8 +26,8 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use serde_json::json;
 use skep_image::{EventSink, Filter, Filters, ObjectEvent, ObjectKind};
+use skep_model::data::volume::mounts::is_homeless;
 use skep_model::names::is_volume_name;
-use skep_model::volume::mounts::is_homeless;
 use skep_os::file::{Durability, sync_directory, write};
 use skep_os::{locked, try_blocking};
 use tokio::sync::{Mutex as AsyncMutex, watch};

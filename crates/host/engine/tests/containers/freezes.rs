@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::poll;
 use skep_engine::container::*;
 use skep_engine::{Frozen, Result};
-use skep_model::container::HealthConfig;
+use skep_model::containers::container::HealthConfig;
 
 use crate::host::{Host, until};
 use crate::v2::V2;

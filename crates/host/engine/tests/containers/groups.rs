@@ -1,7 +1,7 @@
 //! Tests of containers that create their own cgroups, such as systemd and Docker in Docker.
 
 use skep_engine::container::*;
-use skep_model::container::HealthConfig;
+use skep_model::containers::container::HealthConfig;
 
 use crate::host::until;
 use crate::v2::V2;

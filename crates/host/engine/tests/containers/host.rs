@@ -11,8 +11,8 @@ use skep_engine::container::*;
 use skep_engine::{Engine, EngineConfig, Result, SandboxDriver};
 use skep_image::ImportOptions;
 use skep_model::ContainerId;
-use skep_model::container::{ContainerConfig, HostConfig, StringOrList};
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, Sandbox, SandboxRequest};
+use skep_model::containers::container::{ContainerConfig, HostConfig, StringOrList};
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest, Sandbox, SandboxRequest};
 
 /// Gives every container an empty network namespace of its own.
 struct NoNetwork;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use skep_engine::container::*;
 use skep_model::ErrorKind;
-use skep_model::container::{HealthConfig, Ulimit};
+use skep_model::containers::container::{HealthConfig, Ulimit};
 
 use crate::host::{Host, until};
 
@@ -32,12 +32,15 @@ async fn names_states_and_errors_are_dockers() {
     let host = Host::new().await;
     let request = |name: &str| CreateRequest {
         name: Some(name.to_owned()),
-        config: skep_model::container::ContainerConfig {
+        config: skep_model::containers::container::ContainerConfig {
             image: "busybox".into(),
-            cmd: Some(skep_model::container::StringOrList(vec!["sleep".into(), "1000".into()])),
+            cmd: Some(skep_model::containers::container::StringOrList(vec!["sleep".into(), "1000".into()])),
             ..Default::default()
         },
-        host_config: skep_model::container::HostConfig { network_mode: "none".into(), ..Default::default() },
+        host_config: skep_model::containers::container::HostConfig {
+            network_mode: "none".into(),
+            ..Default::default()
+        },
         ..CreateRequest::default()
     };
     let id = host.engine.create(request("/web")).await.unwrap().id;
@@ -325,12 +328,15 @@ async fn the_init_forwards_signals_and_reaps_processes() {
 async fn a_task_never_syncs_its_root_and_can_be_restarted() {
     let host = Host::new().await;
     let request = CreateRequest {
-        config: skep_model::container::ContainerConfig {
+        config: skep_model::containers::container::ContainerConfig {
             image: "busybox".into(),
-            cmd: Some(skep_model::container::StringOrList(vec!["sleep".into(), "1000".into()])),
+            cmd: Some(skep_model::containers::container::StringOrList(vec!["sleep".into(), "1000".into()])),
             ..Default::default()
         },
-        host_config: skep_model::container::HostConfig { network_mode: "none".into(), ..Default::default() },
+        host_config: skep_model::containers::container::HostConfig {
+            network_mode: "none".into(),
+            ..Default::default()
+        },
         task: Some(TaskExtras {
             alias: String::new(),
             task_id: "x".into(),
@@ -339,7 +345,7 @@ async fn a_task_never_syncs_its_root_and_can_be_restarted() {
                 uid: 1000,
                 gid: 0,
                 mode: 0o440,
-                data: skep_model::secret::SecretBytes(b"sweet".to_vec()),
+                data: skep_model::containers::secret::SecretBytes(b"sweet".to_vec()),
             }],
             ..TaskExtras::default()
         }),

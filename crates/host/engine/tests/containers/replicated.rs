@@ -2,7 +2,7 @@
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use skep_engine::container::ExecConfig;
-use skep_model::volume::Marker;
+use skep_model::data::volume::Marker;
 use skep_model::{Labels, VolumeId};
 
 use crate::host::{Host, until};

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use skep_engine::container::{CreateRequest, RemoveOptions, TaskExtras, TaskFile, WaitCondition};
-use skep_model::container::{ContainerConfig, HostConfig, StringOrList};
+use skep_model::containers::container::{ContainerConfig, HostConfig, StringOrList};
 
 use crate::host::Host;
 
 fn secret(target: &str, uid: u32, mode: u32, text: &str) -> TaskFile {
-    let data = skep_model::secret::SecretBytes(text.as_bytes().to_vec());
+    let data = skep_model::containers::secret::SecretBytes(text.as_bytes().to_vec());
     TaskFile { target: PathBuf::from(target), uid, gid: 10, mode, data }
 }
 

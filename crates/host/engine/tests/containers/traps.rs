@@ -109,8 +109,9 @@ async fn trap_5_an_invalid_command_is_reported_at_start() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_6_a_low_file_limit_only_applies_to_the_command() {
     let host = Host::new().await;
-    let change = |_: &mut skep_model::container::ContainerConfig, host: &mut skep_model::container::HostConfig| {
-        host.ulimits = vec![skep_model::container::Ulimit { name: "nofile".into(), soft: 5, hard: 6 }];
+    let change = |_: &mut skep_model::containers::container::ContainerConfig,
+                  host: &mut skep_model::containers::container::HostConfig| {
+        host.ulimits = vec![skep_model::containers::container::Ulimit { name: "nofile".into(), soft: 5, hard: 6 }];
     };
     assert_eq!(host.run(&["sh", "-c", "ulimit -n; ulimit -Hn"], change).await, (0, "5\n6\n".into()));
     let id = host.start(&["sleep", "1000"], change).await;

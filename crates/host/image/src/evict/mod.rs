@@ -7,7 +7,7 @@ mod choose;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::clock::now;
 
 pub use self::choose::Demand;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE};
 use reqwest::{Body, Method, Response, Url};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::locked;
 use skep_outbound::Redirects;
 use skep_outbound::retry::{ATTEMPTS, FIRST_PAUSE, Retries};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use skep_boxed::boxed;
-use skep_model::disk::Mark;
+use skep_model::nodes::disk::Mark;
 
 use super::*;
 

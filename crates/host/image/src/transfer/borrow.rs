@@ -1,7 +1,7 @@
 //! Fetches an image by its tag from another node of the swarm. Such a *borrowed* tag is looked up again at each use, so
 //! that a rebuild on the other node is not missed.
 
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use crate::id::{Digest, ImageId};
 use crate::state::tag_key;

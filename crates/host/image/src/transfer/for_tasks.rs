@@ -2,7 +2,7 @@
 //! copy of the image.
 
 use skep_boxed::boxed;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::clock::now;
 
 use super::share::check_chain;

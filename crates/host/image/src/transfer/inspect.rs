@@ -1,7 +1,7 @@
 //! Inspection of images in a registry without downloading them, and checks of credentials.
 
-use skep_model::automation::images::is_newer_version;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
+use skep_model::deploys::automation::images::is_newer_version;
 
 use crate::boxed;
 use crate::id::Digest;

@@ -1,7 +1,7 @@
 //! Fetches image manifests from a registry. Registries count each such GET against their rate limits, so a manifest
 //! that is already stored is used again.
 
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use crate::id::Digest;
 use crate::registry::manifest::Manifest;

@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use skep_model::disk::Mark;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
+use skep_model::nodes::disk::Mark;
 use skep_os::clock::now;
 use skep_os::try_blocking;
 use tokio::sync::OnceCell;

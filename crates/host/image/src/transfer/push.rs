@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use reqwest::{Body, Method};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::clock::now;
 use skep_os::try_blocking;
 use skep_outbound::retry::is_temporary;

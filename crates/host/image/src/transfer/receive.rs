@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::PathBuf;
 
-use skep_model::disk::Mark;
+use skep_model::nodes::disk::Mark;
 use skep_model::size::format_bytes;
 use skep_os::sync::EarlyWriteback;
 use skep_os::try_blocking;

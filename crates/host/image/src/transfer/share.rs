@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt};
 use skep_boxed::boxed;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::clock::now;
 use skep_os::try_blocking;
 use tokio_util::io::ReaderStream;

@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use skep_model::plan::{Backend, Ring};
+use skep_model::worker::plan::{Backend, Ring};
 
 use super::rings::Destination;
 use crate::nft::{Chain, DataType, Rule, Set, Table, Verdict};

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
-use skep_model::plan::Ring;
+use skep_model::worker::plan::Ring;
 
 use super::rings::Destination;
 use super::{note_use, refusal};

@@ -21,7 +21,7 @@ pub(crate) mod rings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use skep_model::plan::Ring;
+use skep_model::worker::plan::Ring;
 
 use crate::nft::expr::{Choice, RejectWith};
 use crate::nft::{

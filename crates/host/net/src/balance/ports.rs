@@ -14,8 +14,8 @@ use std::net::Ipv4Addr;
 use std::ops::Range;
 
 use ipnet::Ipv4Net;
-use skep_model::plan::{Backend, ServicePort};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, ServicePort};
 
 use super::affinity;
 use super::maps::Keyed;

@@ -36,7 +36,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use skep_model::plan::Ring;
+use skep_model::worker::plan::Ring;
 
 use crate::nft::expr::Choice;
 use crate::nft::{Bytes, Chain, DataType, Element, Numbered, Rule, Set, Table, Verdict};

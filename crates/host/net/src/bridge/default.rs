@@ -1,7 +1,7 @@
 //! Spec of Docker's default network (`docker0`), from dockerd's options and from a bridge that exists already.
 
 use ipnet::Ipv4Net;
-use skep_model::sandbox::LocalNetworkSpec;
+use skep_model::worker::sandbox::LocalNetworkSpec;
 
 use super::{DEFAULT_BRIDGE, DEFAULT_NETWORK, Stored, option};
 use crate::config::NetConfig;
@@ -64,7 +64,7 @@ mod tests {
     }
 
     fn config() -> NetConfig {
-        NetConfig::new("", "", "", |_, _| skep_model::dns::Answer::NoData)
+        NetConfig::new("", "", "", |_, _| skep_model::networking::dns::Answer::NoData)
     }
 
     fn stored(config: &NetConfig, there: &[Ipv4Net]) -> Stored {

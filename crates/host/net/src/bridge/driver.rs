@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use skep_model::network::mac_of;
-use skep_model::sandbox::EndpointRequest;
+use skep_model::networking::network::mac_of;
+use skep_model::worker::sandbox::EndpointRequest;
 
 use super::Stored;
 use crate::link::{Namespace, Route, Veth, VethEnd};

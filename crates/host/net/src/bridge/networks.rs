@@ -8,9 +8,9 @@ use std::path::Path;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use skep_model::network::{GWBRIDGE_NETWORK_NAME, IPV6_MTU, SubnetChoice, first_host6, subnet6};
-use skep_model::sandbox::{EndpointInfo, LocalNetwork, LocalNetworkSpec};
+use skep_model::networking::network::{GWBRIDGE_NETWORK_NAME, IPV6_MTU, SubnetChoice, first_host6, subnet6};
 use skep_model::text::parse_go_bool;
+use skep_model::worker::sandbox::{EndpointInfo, LocalNetwork, LocalNetworkSpec};
 use skep_model::{ContainerId, NetworkId, Timestamp};
 use skep_os::file::Durability;
 
@@ -433,7 +433,7 @@ mod tests {
     use crate::config::NetConfig;
 
     fn default_spec(bip: Option<&str>) -> LocalNetworkSpec {
-        let mut config = NetConfig::new("", "", "", |_, _| skep_model::dns::Answer::NoData);
+        let mut config = NetConfig::new("", "", "", |_, _| skep_model::networking::dns::Answer::NoData);
         config.bip = bip.map(|bip| bip.parse().unwrap());
         default::spec(&config, &[])
     }
@@ -531,6 +531,6 @@ mod tests {
         let sized = |subnet: &str| LocalNetworkSpec { subnet: subnet.parse().ok(), ..spec("small") };
         let planned = two().plan(sized("0.0.0.0/24"), "ab".repeat(32).parse().unwrap(), Timestamp::ZERO, &[]).unwrap();
         assert_eq!(planned.gateway_net(), "172.19.0.1/24".parse().ok());
-        assert_eq!(refusal(&two(), sized("0.0.0.0/12")), skep_model::network::no_pool_for(12));
+        assert_eq!(refusal(&two(), sized("0.0.0.0/12")), skep_model::networking::network::no_pool_for(12));
     }
 }

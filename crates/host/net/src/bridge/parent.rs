@@ -3,7 +3,7 @@
 
 use rtnetlink::packet_route::link::{IpVlanFlags, IpVlanMode, MacVlanMode};
 use skep_model::NetworkId;
-use skep_model::sandbox::LocalNetworkSpec;
+use skep_model::worker::sandbox::LocalNetworkSpec;
 
 use super::option;
 use crate::error::{NetError, Result};

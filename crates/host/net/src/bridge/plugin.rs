@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use skep_client::plugin::{Interface, Plugin, PluginError};
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork};
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork};
 
 use super::driver::{self, Port};
 use super::is_plugin;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use skep_model::network::no_pool_for;
-use skep_model::sandbox::{LocalNetwork, LocalNetworkSpec};
+use skep_model::networking::network::no_pool_for;
+use skep_model::worker::sandbox::{LocalNetwork, LocalNetworkSpec};
 
 use crate::config::AddressPool;
 use crate::error::{NetError, Result};
@@ -145,7 +145,7 @@ pub(super) fn first_host(subnet: Ipv4Net, spec: &LocalNetworkSpec) -> Ipv4Addr {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::sandbox::EndpointInfo;
+    use skep_model::worker::sandbox::EndpointInfo;
 
     use super::*;
 
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn containers_get_the_lowest_free_ipv6_address() {
-        let pool6 = skep_model::network::Ipv6Pool {
+        let pool6 = skep_model::networking::network::Ipv6Pool {
             subnet: "fd00::/64".parse().unwrap(),
             gateway: None,
             ip_range: None,

@@ -14,7 +14,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 use crate::nft::expr::{Compare, CtKey, Expr, FibOf, MetaKey, PayloadBase, SetRef};
 use crate::nft::{

@@ -12,7 +12,7 @@
 use std::net::IpAddr;
 
 use ipnet::Ipv6Net;
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 use super::rules::{Published, not_to, passing, replies, table_name};
 use crate::nft::expr::{Compare, Expr, FibOf, PayloadBase, SetRef};

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use skep_model::NetworkId;
-use skep_model::plan::HostPlan;
+use skep_model::worker::plan::HostPlan;
 use skep_os::locked;
 
 use super::State;

@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use skep_model::error::sentence;
-use skep_model::kernel::KernelFeature;
-use skep_model::plan::{HostPlan, OverlayPlan};
+use skep_model::nodes::kernel::KernelFeature;
+use skep_model::worker::plan::{HostPlan, OverlayPlan};
 use skep_model::{ContainerId, NetworkId};
 
 use super::{ApplyReport, State, tracked};

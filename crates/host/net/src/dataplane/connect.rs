@@ -6,8 +6,8 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use skep_model::error::sentence;
-use skep_model::kernel::KernelFeature;
-use skep_model::network::mac_of;
+use skep_model::networking::network::mac_of;
+use skep_model::nodes::kernel::KernelFeature;
 use skep_model::{ContainerId, NetworkId};
 
 use super::container::Container;

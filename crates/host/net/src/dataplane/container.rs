@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::network::mac_of;
-use skep_model::plan::{HostPlan, IngressPlan, OverlayPlan};
+use skep_model::networking::network::mac_of;
+use skep_model::worker::plan::{HostPlan, IngressPlan, OverlayPlan};
 use skep_model::{ContainerId, NetworkId};
 
 use super::first_use::Hold;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
 use skep_model::NetworkId;
-use skep_model::network::DualStack;
-use skep_model::plan::{HostPlan, OverlayPlan, Ring};
+use skep_model::networking::network::DualStack;
+use skep_model::worker::plan::{HostPlan, OverlayPlan, Ring};
 
 use super::large_networks::LargeNetworks;
 use super::tracked::forget_connections;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use skep_model::NetworkId;
-use skep_model::plan::{HostPlan, OverlayPlan, Ring};
+use skep_model::worker::plan::{HostPlan, OverlayPlan, Ring};
 
 use super::first_use::Stage;
 use crate::balance::maps::Maps;

@@ -40,10 +40,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use skep_model::anywhere::{HostPaths, hosts_network_id};
 use skep_model::error::sentence;
-use skep_model::kernel::DisabledFeatures;
-use skep_model::plan::HostPlan;
+use skep_model::networking::anywhere::{HostPaths, hosts_network_id};
+use skep_model::nodes::kernel::DisabledFeatures;
+use skep_model::worker::plan::HostPlan;
 use skep_model::{ContainerId, NetworkId};
 use skep_os::companion::Launcher;
 use skep_os::{blocking, locked};

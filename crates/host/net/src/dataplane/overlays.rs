@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use skep_model::NetworkId;
-use skep_model::anywhere::hosts_network_id;
+use skep_model::networking::anywhere::hosts_network_id;
 
 use super::{ApplyReport, FILE_PREFIX, State, overlay_path};
 use crate::ingress;

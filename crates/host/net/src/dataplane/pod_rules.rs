@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use skep_model::kubernetes::policies::PodFirewall;
-use skep_model::plan::{OverlayPlan, ServicePort};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{OverlayPlan, ServicePort};
 
 use crate::balance::affinity::{self, Sticky};
 use crate::balance::ports;

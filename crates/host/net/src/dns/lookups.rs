@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::signals::UnknownNames;
+use skep_model::monitoring::signals::UnknownNames;
 
 /// Limit of the remembered names. They are all forgotten when it is reached.
 const MAX_NAMES: usize = 1000;

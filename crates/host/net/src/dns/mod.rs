@@ -20,7 +20,7 @@ mod wire;
 
 use std::net::IpAddr;
 
-use skep_model::dns::{Answer, Question};
+use skep_model::networking::dns::{Answer, Question};
 
 pub(crate) use forward::Forwarder;
 pub(crate) use rules::{Redirect, host_table};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use skep_model::dns::{Answer, Question};
+use skep_model::networking::dns::{Answer, Question};
 
 use super::TTL_SECONDS;
 

@@ -8,8 +8,8 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use skep_model::doctor::Finding;
-use skep_model::service::Protocol;
+use skep_model::networking::doctor::Finding;
+use skep_model::services::service::Protocol;
 
 use super::FIREWALLD_TABLE;
 use super::ruleset::Ruleset;

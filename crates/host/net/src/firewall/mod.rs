@@ -23,7 +23,7 @@ mod verdict;
 use std::io;
 use std::path::Path;
 
-use skep_model::doctor::Finding;
+use skep_model::networking::doctor::Finding;
 
 use crate::bridge::DEFAULT_BRIDGE;
 use crate::bridge::rules::Bridge;

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::{fmt, io};
 
-use skep_model::doctor::Finding;
+use skep_model::networking::doctor::Finding;
 
 use super::FIREWALLD_TABLE;
 use super::ruleset::Ruleset;

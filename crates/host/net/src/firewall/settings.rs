@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use skep_model::doctor::Finding;
+use skep_model::networking::doctor::Finding;
 
 const SETTINGS: &str = "/proc/sys/net/ipv4";
 const LEGACY_TABLES: &str = "/proc/thread-self/net/ip_tables_names";

@@ -3,7 +3,7 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
 
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 use super::input::{self, Inbound};
 use super::obstacles::{Direction, PacketPath, find};

@@ -6,7 +6,7 @@
 
 use std::net::Ipv4Addr;
 
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 use crate::nft::Reg;
 use crate::nft::Verdict;

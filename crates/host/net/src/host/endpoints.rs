@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use skep_model::kubernetes::services::pod_gateway;
-use skep_model::network::{GWBRIDGE_NETWORK_NAME, mac_of};
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, PublishRequest, SandboxRequest};
-use skep_model::service::Protocol;
+use skep_model::networking::network::{GWBRIDGE_NETWORK_NAME, mac_of};
+use skep_model::services::service::Protocol;
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest, PublishRequest, SandboxRequest};
 use skep_model::{EndpointId, NetworkId};
 use skep_os::blocking;
 
@@ -450,7 +450,7 @@ impl Host {
     }
 }
 
-fn as_request(port: &skep_model::sandbox::PublishedPort) -> PublishRequest {
+fn as_request(port: &skep_model::worker::sandbox::PublishedPort) -> PublishRequest {
     PublishRequest {
         container_port: port.container_port,
         protocol: port.protocol,

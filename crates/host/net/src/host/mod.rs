@@ -13,11 +13,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use ipnet::Ipv4Net;
-use skep_model::dns::Zone;
-use skep_model::doctor::Finding;
-use skep_model::network::GWBRIDGE_NETWORK_NAME;
-use skep_model::sandbox::{EndpointRequest, LocalNetwork, LocalNetworkSpec};
-use skep_model::service::Protocol;
+use skep_model::networking::dns::Zone;
+use skep_model::networking::doctor::Finding;
+use skep_model::networking::network::GWBRIDGE_NETWORK_NAME;
+use skep_model::services::service::Protocol;
+use skep_model::worker::sandbox::{EndpointRequest, LocalNetwork, LocalNetworkSpec};
 use skep_model::{ContainerId, NetworkId};
 use skep_os::companion::Keeper;
 use skep_os::{blocking, locked};

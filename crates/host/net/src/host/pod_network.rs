@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use skep_model::NetworkId;
-use skep_model::network::GWBRIDGE_NETWORK_NAME;
+use skep_model::networking::network::GWBRIDGE_NETWORK_NAME;
 use skep_os::{blocking, locked};
 
 use super::{Host, HostResolver, PodLink, State, failed_to};

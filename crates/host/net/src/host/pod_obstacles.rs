@@ -6,7 +6,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::network::GWBRIDGE_NETWORK_NAME;
+use skep_model::networking::network::GWBRIDGE_NETWORK_NAME;
 
 use super::Host;
 use crate::link::{Namespace, Route};

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use skep_model::network::GWBRIDGE_NETWORK_NAME;
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, NetworkMode, Sandbox, SandboxRequest};
-use skep_model::service::Protocol;
+use skep_model::networking::network::GWBRIDGE_NETWORK_NAME;
+use skep_model::services::service::Protocol;
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest, NetworkMode, Sandbox, SandboxRequest};
 use skep_model::{ContainerId, NetworkId};
 use skep_os::file::text_or_empty;
 use skep_os::{blocking, locked};

@@ -11,8 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use skep_model::plan::IngressPlan;
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::IngressPlan;
 
 use super::alias;
 use crate::nft::{Address, Chain, ChainType, DataType, Element, Hook, HookPoint, Rule, Set, Table, Verdict};
@@ -136,8 +136,8 @@ fn translate(table: &mut Table, name: &str, point: HookPoint, priority: i32, rul
 
 #[cfg(test)]
 mod tests {
-    use skep_model::network::mac_of;
-    use skep_model::plan::{Backend, MeshPort};
+    use skep_model::networking::network::mac_of;
+    use skep_model::worker::plan::{Backend, MeshPort};
 
     use super::*;
     use crate::nft::{Family, Ownership};

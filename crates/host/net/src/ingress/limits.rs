@@ -5,7 +5,7 @@
 //! chain limits-tcp-5432-from { ip saddr 192.0.2.0-192.0.2.255 return; drop }
 //! ```
 
-use skep_model::plan::MeshPort;
+use skep_model::worker::plan::MeshPort;
 
 use super::Ports;
 use crate::nft::{Chain, Rule, Table, Verdict};

@@ -32,8 +32,8 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::plan::{IngressPlan, MeshPort};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{IngressPlan, MeshPort};
 
 use self::ipv6_limits::Ipv6Limits;
 use crate::balance::{Forget, UDP};

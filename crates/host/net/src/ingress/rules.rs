@@ -21,8 +21,8 @@ use std::net::Ipv4Addr;
 use std::ops::Range;
 
 use ipnet::Ipv4Net;
-use skep_model::plan::{Backend, MeshPort};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, MeshPort};
 
 use super::{Ports, alias, host_pods, limits};
 use crate::balance::affinity::{self, Sticky};

@@ -33,7 +33,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::network::mac_of;
+use skep_model::networking::network::mac_of;
 
 use crate::link::{Entry, Namespace, Route};
 use crate::nft::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, SetRef};

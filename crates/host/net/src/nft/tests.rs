@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
 
-use skep_model::plan::{Backend, MeshPort, Ring};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, MeshPort, Ring};
 
 use super::Reg;
 use super::expr::{Choice, CtKey, Expr, FibOf, MetaKey, PayloadBase, RejectWith, SetRef};

@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use ipnet::Ipv4Net;
 use rtnetlink::packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
-use skep_model::network::mac_of;
+use skep_model::networking::network::mac_of;
 
 use super::Overlay;
 use crate::bridge::driver::enable_ipv6;

@@ -27,8 +27,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
-use skep_model::network::{DualStack, OVERLAY_MTU, VXLAN_ID_OPTION, mac_of};
-use skep_model::plan::OverlayPlan;
+use skep_model::networking::network::{DualStack, OVERLAY_MTU, VXLAN_ID_OPTION, mac_of};
+use skep_model::worker::plan::OverlayPlan;
 
 use crate::link::{LinkInfo, Namespace, Vxlan};
 use crate::sorted::{differences, entries};

@@ -12,7 +12,7 @@ use super::{Endpoint, Overlay};
 const NAME: &str = "proxy";
 
 impl Overlay {
-    /// See [`skep_model::plan::OverlayPlan::proxy`]. Returns the number of changes.
+    /// See [`skep_model::worker::plan::OverlayPlan::proxy`]. Returns the number of changes.
     pub(crate) fn put_proxy(&mut self, addresses: &[Ipv4Addr]) -> io::Result<usize> {
         if self.proxy.as_deref() == Some(addresses) {
             return Ok(0);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use skep_model::network::{DualStack, mac_of};
+use skep_model::networking::network::{DualStack, mac_of};
 
 use crate::link::{Entry, Links};
 

@@ -5,7 +5,7 @@
 use std::io;
 use std::path::Path;
 
-use skep_model::take_over::CededPorts;
+use skep_model::routing::take_over::CededPorts;
 
 const FILE: &str = "ceded-ports.json";
 

@@ -9,9 +9,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, TcpListener, UdpSocket};
 use std::sync::Arc;
 
-use skep_model::sandbox::{PublishRequest, PublishedPort};
-use skep_model::service::Protocol;
-use skep_model::take_over::CededPorts;
+use skep_model::routing::take_over::CededPorts;
+use skep_model::services::service::Protocol;
+use skep_model::worker::sandbox::{PublishRequest, PublishedPort};
 use skep_model::{ContainerId, EndpointId};
 
 use crate::bridge::rules::Published;

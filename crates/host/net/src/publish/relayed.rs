@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseaddr};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 use crate::relay::{Owner, Relay, Route, socket_name};
 

@@ -23,7 +23,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 use skep_os::companion::{Companion, Launcher, RELAY, Service, Sockets};
 use skep_os::locked;
 

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 use skep_model::kubernetes::policies::AddressRange;
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 /// Backends tried for one connection.
 const TRIES: usize = 3;

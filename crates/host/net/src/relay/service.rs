@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::sockopt::BindToDevice;
 use nix::sys::socket::{getsockopt, setsockopt};
 use rustix::net::{Shutdown, sockopt};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 use skep_os::companion::{Service, Sockets};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::net::sockopt;
-use skep_model::proxy_protocol::header;
+use skep_model::routing::proxy_protocol::header;
 use skep_os::locked;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketType};
-use skep_model::proxy_protocol::header;
+use skep_model::routing::proxy_protocol::header;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use skep_model::sandbox::{EndpointInfo, SandboxRequest};
+use skep_model::worker::sandbox::{EndpointInfo, SandboxRequest};
 
 /// Docker's choice if the host has no name server that a container can reach.
 const PUBLIC_SERVERS: [&str; 2] = ["8.8.8.8", "8.8.4.4"];
@@ -146,7 +146,7 @@ pub(crate) fn extra_hosts(request: &SandboxRequest, host_gateways: &[IpAddr]) ->
 
 #[cfg(test)]
 mod tests {
-    use skep_model::sandbox::NetworkMode;
+    use skep_model::worker::sandbox::NetworkMode;
 
     use super::*;
 

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use skep_model::NetworkId;
-use skep_model::dns::{Answer, Question, Zone};
-use skep_model::network::GWBRIDGE_NETWORK_NAME;
-use skep_model::sandbox::{SandboxRequest, parse_link};
+use skep_model::networking::dns::{Answer, Question, Zone};
+use skep_model::networking::network::GWBRIDGE_NETWORK_NAME;
+use skep_model::worker::sandbox::{SandboxRequest, parse_link};
 use skep_os::file::text_or_empty;
 use skep_os::{locked, read_locked, write_locked};
 

@@ -1,7 +1,7 @@
 //! Contents of a Kubernetes pod's `/etc/hosts` and `/etc/resolv.conf`, as a kubelet writes them.
 
 use skep_model::kubernetes::services::CLUSTER_DOMAIN;
-use skep_model::sandbox::{EndpointInfo, NetworkMode, SandboxRequest};
+use skep_model::worker::sandbox::{EndpointInfo, NetworkMode, SandboxRequest};
 
 use super::files::ResolvConf;
 use crate::dns::{HOST_RESOLVER_ADDRESS, RESOLVER_ADDRESS};

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use skep_model::kubernetes::services::{POD_NETWORK, pod_gateway};
-use skep_model::network::{GWBRIDGE_NETWORK_NAME, INGRESS_NETWORK_NAME};
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, PublishedPort, SandboxRequest};
+use skep_model::networking::network::{GWBRIDGE_NETWORK_NAME, INGRESS_NETWORK_NAME};
+use skep_model::worker::sandbox::{EndpointInfo, EndpointRequest, PublishedPort, SandboxRequest};
 use skep_model::{ContainerId, NetworkId};
 use skep_os::file::Durability;
 

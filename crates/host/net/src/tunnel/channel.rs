@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use skep_model::network::NetworkKeys;
+use skep_model::networking::network::NetworkKeys;
 use skep_os::locked;
 
 use super::open::Receiver;

@@ -9,7 +9,7 @@
 //!
 //! A relay reads only the label. Both numbers are part of the key, so a changed label makes the datagram unreadable.
 
-use skep_model::anywhere::HostNumber;
+use skep_model::networking::anywhere::HostNumber;
 
 pub(super) const LABEL: usize = 5;
 

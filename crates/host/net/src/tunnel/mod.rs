@@ -44,8 +44,8 @@ use std::thread::JoinHandle;
 use arc_swap::ArcSwap;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
-use skep_model::anywhere::{HostNumber, HostPaths, PathPlan};
-use skep_model::network::{DualStack, NetworkKeys, mac_of};
+use skep_model::networking::anywhere::{HostNumber, HostPaths, PathPlan};
+use skep_model::networking::network::{DualStack, NetworkKeys, mac_of};
 use skep_os::locked;
 
 use crate::link::Namespace;

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use aws_lc_rs::aead::{Aad, LessSafeKey};
-use skep_model::network::{NetworkKey, NetworkKeys};
+use skep_model::networking::network::{NetworkKey, NetworkKeys};
 
 use super::seal::{Direction, derive, nonce};
 use super::window::Window;

@@ -4,7 +4,7 @@
 //! each message a key of its own, so a ping needs no handshake. `skep_paths` makes replays harmless.
 
 use aws_lc_rs::aead::{Aad, LessSafeKey};
-use skep_model::network::NetworkKeys;
+use skep_model::networking::network::NetworkKeys;
 use skep_paths::Message;
 
 use super::label::{LABEL, Label};
@@ -41,8 +41,8 @@ pub(super) fn open(keys: &NetworkKeys, datagram: &mut [u8]) -> Option<Message> {
 #[cfg(test)]
 mod tests {
     use skep_model::Timestamp;
-    use skep_model::anywhere::HostNumber;
-    use skep_model::secret::SecretBytes;
+    use skep_model::containers::secret::SecretBytes;
+    use skep_model::networking::anywhere::HostNumber;
 
     use super::super::label::Cargo;
     use super::*;

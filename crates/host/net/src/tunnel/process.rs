@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use skep_model::anywhere::{HostPaths, PathPlan};
-use skep_model::network::{DualStack, NetworkKeys};
+use skep_model::networking::anywhere::{HostPaths, PathPlan};
+use skep_model::networking::network::{DualStack, NetworkKeys};
 use skep_os::companion::{Companion, Launcher, Service, Sockets, TUNNEL};
 
 use super::{TAP_NAME, Tap, Tunnel};

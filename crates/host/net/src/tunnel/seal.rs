@@ -8,8 +8,8 @@ use std::net::Ipv4Addr;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
-use skep_model::anywhere::HostNumber;
-use skep_model::network::{NetworkKey, NetworkKeys};
+use skep_model::networking::anywhere::HostNumber;
+use skep_model::networking::network::{NetworkKey, NetworkKeys};
 
 use super::label::{Cargo, LABEL, Label};
 use super::wire::{AssociationId, HEADER, Header, Kind, OVERHEAD, POSITION, TAG, name_of};

@@ -6,8 +6,8 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use skep_model::anywhere::{HostNumber, HostPaths, PathKind, PathPlan};
-use skep_model::network::NetworkKeys;
+use skep_model::networking::anywhere::{HostNumber, HostPaths, PathKind, PathPlan};
+use skep_model::networking::network::NetworkKeys;
 use skep_os::locked;
 use skep_paths::{Hop, Paths};
 

@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use skep_model::Timestamp;
-use skep_model::network::{NetworkKey, NetworkKeys};
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::network::{NetworkKey, NetworkKeys};
 
 use super::open::{Content, Dropped, Receiver};
 use super::seal::{Direction, Sender};

@@ -7,7 +7,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use nix::sys::socket::{setsockopt, sockopt};
-use skep_model::anywhere::HostNumber;
+use skep_model::networking::anywhere::HostNumber;
 use tokio::net::UdpSocket;
 
 use super::label::{Cargo, Label};

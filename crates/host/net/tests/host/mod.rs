@@ -11,8 +11,8 @@ use std::time::Duration;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use skep_model::ContainerId;
-use skep_model::sandbox::{EndpointRequest, NetworkMode, PublishRequest, SandboxRequest};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::sandbox::{EndpointRequest, NetworkMode, PublishRequest, SandboxRequest};
 use skep_net::link::{Namespace, Route, Veth, VethEnd};
 use skep_net::{Net, NetConfig};
 
@@ -146,7 +146,7 @@ pub fn port(container_port: u16, protocol: Protocol, host_ip: Option<&str>, host
     }
 }
 
-pub fn netns(sandbox: &skep_model::sandbox::Sandbox) -> Namespace {
+pub fn netns(sandbox: &skep_model::worker::sandbox::Sandbox) -> Namespace {
     open(sandbox.netns.as_ref().unwrap())
 }
 

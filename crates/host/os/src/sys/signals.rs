@@ -4,7 +4,7 @@ use std::ffi::{CString, c_int, c_void};
 use std::io::{Cursor, Write};
 use std::sync::OnceLock;
 
-use skep_model::crash::{FATAL_SIGNALS, signal_name};
+use skep_model::nodes::crash::{FATAL_SIGNALS, signal_name};
 
 type Handler = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
 

@@ -16,7 +16,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use http::header::{LOCATION, RETRY_AFTER, SET_COOKIE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use skep_model::route_set::MILLION;
+use skep_model::kubernetes::route_set::MILLION;
 use skep_os::clock::monotonic;
 use skep_os::locked;
 use skep_routes::header;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, UPGRADE};
-use skep_model::route_set::{RouteAttempts, RouteRetries};
+use skep_model::kubernetes::route_set::{RouteAttempts, RouteRetries};
 use skep_routes::header;
 use skep_routes::middleware::{MAX_BUFFER_BYTES, Retry};
 use tokio::time::{sleep, timeout};

@@ -2,8 +2,8 @@
 
 use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
-use skep_model::proxy::{PURPOSE_LABEL, Purpose, SUBJECT_LABEL};
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::routing::proxy::{PURPOSE_LABEL, Purpose, SUBJECT_LABEL};
 use skep_model::{Meta, SecretId};
 use skep_outbound::tls::AnyServer;
 use tokio_rustls::TlsConnector;

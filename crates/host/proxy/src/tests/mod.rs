@@ -25,8 +25,8 @@ use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use skep_model::Labels;
-use skep_model::proxy::{Endpoints, PoolMember, RoutedService};
-use skep_model::secret::Secret;
+use skep_model::containers::secret::Secret;
+use skep_model::routing::proxy::{Endpoints, PoolMember, RoutedService};
 use skep_os::locked;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -130,7 +130,8 @@ impl Host {
             let network = "net".parse().ok();
             routed.push(RoutedService { name, labels: labels(text), network, port: Some(80), ..Default::default() });
         }
-        let config = skep_routes::compile(&labels(&self.settings), &routed, &skep_model::proxy::files(&self.secrets));
+        let config =
+            skep_routes::compile(&labels(&self.settings), &routed, &skep_model::routing::proxy::files(&self.secrets));
         let problems = config.problems.iter().map(|problem| problem.text.clone()).collect();
         let secrets = self.secrets.clone();
         let plan = Plan { config: Arc::new(config), endpoints, secrets, ports: [80].into(), ..Plan::default() };

@@ -6,7 +6,7 @@ use aws_lc_rs::signature::{self, EcdsaKeyPair};
 use rcgen::KeyPair;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use skep_model::certificate_request::KeyType;
+use skep_model::routing::certificate_request::KeyType;
 
 use super::pem;
 use crate::Error;

@@ -9,8 +9,8 @@ use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use skep_model::Timestamp;
-use skep_model::proxy::Purpose;
-use skep_model::secret::Secret;
+use skep_model::containers::secret::Secret;
+use skep_model::routing::proxy::Purpose;
 use skep_routes::certificates::served_names;
 use skep_routes::settings::TlsOptions;
 

@@ -7,7 +7,7 @@ use rcgen::{
     KeyUsagePurpose, SanType,
 };
 use skep_model::Timestamp;
-use skep_model::certificate_request::{KeyUsage, RequestedCertificate, SignedKey, SubjectPart};
+use skep_model::routing::certificate_request::{KeyUsage, RequestedCertificate, SignedKey, SubjectPart};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::error::X509Error;
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::net::sockopt;
 use skep_model::kubernetes::calls::{POD_PEER_PORT, PodCall, PodEndpoints};
-use skep_model::proxy::{PoolMember, identity_domain};
+use skep_model::routing::proxy::{PoolMember, identity_domain};
 use skep_routes::service::{Location, Scheme, Server};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream};

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use skep_model::proxy::{Endpoints, MemberPort, PoolMember};
+use skep_model::routing::proxy::{Endpoints, MemberPort, PoolMember};
 use skep_os::locked;
 use skep_routes::service::{Location, Scheme, Server};
 

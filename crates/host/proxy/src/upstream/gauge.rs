@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use skep_model::load::{Meter, RequestLoad};
+use skep_model::routing::load::{Meter, RequestLoad};
 use skep_os::locked;
 use skep_routes::rule::{Rule, Subject};
 use tokio::sync::{Notify, Semaphore};
@@ -181,7 +181,7 @@ impl Gauge {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::load::{Attempts, CanaryShare};
+    use skep_model::routing::load::{Attempts, CanaryShare};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use lettre::address::Envelope;
 use lettre::message::Mailboxes;
 use lettre::message::header::{ContentType, MIME_VERSION_1_0};
-use skep_model::settings::{self, Setting, Settings};
+use skep_model::admin::settings::{self, Setting, Settings};
 
 use super::smtp::Server;
 use crate::Error;

@@ -9,8 +9,8 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::transport::smtp::{Error as SmtpError, SMTP_PORT, SUBMISSION_PORT, SUBMISSIONS_PORT};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use skep_model::admin::settings::{self, Settings};
 use skep_model::error::sentence;
-use skep_model::settings::{self, Settings};
 
 use crate::{Error, http};
 

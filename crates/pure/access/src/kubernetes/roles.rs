@@ -1,6 +1,6 @@
 //! The RBAC rules of Kubernetes' built-in roles, such as `view`, and of skep's own roles.
 
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 use skep_model::kubernetes::rbac::{AccessRule, RuleSet};
 use skep_store::View;
 

@@ -15,7 +15,7 @@ use sha2::Sha256;
 use skep_model::kubernetes::rbac::AccountKey;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::ONLY;
-use skep_model::task::{Task, TaskState};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, TaskId, Timestamp};
 use skep_store::View;
 

@@ -1,6 +1,6 @@
 //! The authenticated user of a request to the Kubernetes API, with its name, groups and role.
 
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 
 pub(super) const AUTHENTICATED: &str = "system:authenticated";
 

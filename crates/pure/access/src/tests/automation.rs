@@ -1,7 +1,7 @@
 //! Tests of who may set automation labels, run a scheduled job or promote a canary, and of which labels are refused.
 
-use skep_model::automation::canary::{Trial, TrialVerdict};
-use skep_model::service::Mode;
+use skep_model::deploys::automation::canary::{Trial, TrialVerdict};
+use skep_model::services::service::Mode;
 
 use super::stacks::{deploying, refusal, shop, spec_in};
 use super::*;

@@ -1,6 +1,6 @@
 //! Tests of setting and removing the backup target.
 
-use skep_model::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, TargetSlot, Work};
+use skep_model::data::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, TargetSlot, Work};
 use skep_model::resource::{ONLY, Resource};
 
 use super::backups::{back_up, with_target};

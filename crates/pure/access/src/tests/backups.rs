@@ -1,8 +1,8 @@
 //! Tests of starting and cancelling backups, and of listing snapshots.
 
-use skep_model::backup::{BackupHistory, BackupRun, Details, Job, Part, RunStatus, SWARM_STATE, Stage, Work};
+use skep_model::data::backup::{BackupHistory, BackupRun, Details, Job, Part, RunStatus, SWARM_STATE, Stage, Work};
+use skep_model::data::volume::{Move, MoveCause, Phase};
 use skep_model::resource::Resource;
-use skep_model::volume::{Move, MoveCause, Phase};
 
 use super::restores::{restore, snapshot};
 use super::volumes::{DATA, id, move_to};

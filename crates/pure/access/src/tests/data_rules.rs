@@ -2,14 +2,14 @@
 //! verdict.
 
 use proptest::prelude::*;
-use skep_model::backup::{Protection, ReleaseBackup, TargetSlot};
+use skep_model::data::backup::{Protection, ReleaseBackup, TargetSlot};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::mounts::{FOLDER_LABEL, LEAVE_LABEL, REPLICAS_LABEL};
+use skep_model::deploys::stack::request::{ServiceRequest, StackRequest};
+use skep_model::deploys::stack::{Failure, Origin, Outcome, Revision};
 use skep_model::resource::Resource;
-use skep_model::service::{Mode, UpdateConfig, UpdateOrder};
-use skep_model::stack::request::{ServiceRequest, StackRequest};
-use skep_model::stack::{Failure, Origin, Outcome, Revision};
-use skep_model::task::VolumeOptions;
-use skep_model::volume::Volume;
-use skep_model::volume::mounts::{FOLDER_LABEL, LEAVE_LABEL, REPLICAS_LABEL};
+use skep_model::services::service::{Mode, UpdateConfig, UpdateOrder};
+use skep_model::services::task::VolumeOptions;
 
 use super::stacks::{deploying, refusal, rolling_back};
 use super::*;
@@ -375,7 +375,7 @@ proptest! {
 impl Swarm {
     /// Makes these services a good revision of `shop` without any check.
     fn force_revision(&mut self, number: u64, specs: [&ServiceSpec; 2]) {
-        use skep_model::stack::{Stack, StackService};
+        use skep_model::deploys::stack::{Stack, StackService};
 
         let mut revision =
             Revision { number, origin: Origin::Files, ..self.view().revision("shop", 1).unwrap().clone() };

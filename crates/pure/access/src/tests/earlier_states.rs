@@ -1,6 +1,6 @@
 //! Tests that every command that brings old data back takes the volume's newer states into account.
 
-use skep_model::backup::BackupHistory;
+use skep_model::data::backup::BackupHistory;
 use skep_model::resource::Resource;
 
 use super::restores::{restore, snapshot};
@@ -16,7 +16,7 @@ fn with_states([copy, standby, saved]: [i64; 3]) -> Swarm {
     let mut saved = snapshot("saved", saved);
     saved.details.swarm = swarm.view().lineage().owner;
     swarm.save(DATA, saved.clone());
-    let target_since = swarm.view().backup_target(skep_model::backup::TargetSlot::First).unwrap().meta.created_at;
+    let target_since = swarm.view().backup_target(skep_model::data::backup::TargetSlot::First).unwrap().meta.created_at;
     let history = BackupHistory { last_good: Some(saved), target_since, ..BackupHistory::default() };
     swarm.change(swarm.view().put(Resource::new(DATA, history)));
     swarm

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::access::{Account, EndedSession, Role, SessionKey};
-use skep_model::proxy::ProxySettings;
+use skep_model::admin::access::{Account, EndedSession, Role, SessionKey};
 use skep_model::resource::{ONLY, Resource, ResourceKey};
+use skep_model::routing::proxy::ProxySettings;
 use skep_store::Refused;
 
 use super::*;
@@ -35,7 +35,7 @@ fn everything_outside_stacks_needs_an_admin() {
         Intent::UpdateNode { reference: name(), version: 0, spec: Default::default() },
         Intent::RemoveNode { reference: name(), force: true },
         Intent::UpdateSwarm { version: 0, spec: Box::default(), rotate, root },
-        Intent::CreateJoinToken { role: skep_model::node::Role::Manager, life: None, uses: None },
+        Intent::CreateJoinToken { role: skep_model::nodes::node::Role::Manager, life: None, uses: None },
         Intent::RemoveJoinToken { reference: name() },
         new_account("ada"),
         Intent::UpdateAccount { name: name(), role: Some(Role::Admin), password_hash: None },

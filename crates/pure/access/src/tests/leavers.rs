@@ -1,6 +1,6 @@
 //! Tests of removing an account: its tokens end, and the reply lists the keys that its user could see.
 
-use skep_model::access::{Role, Token};
+use skep_model::admin::access::{Role, Token};
 
 use super::stacks::{deploying, shop};
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests of refusing a service whose password or allow-list leaves its site open. `skep_routes` tests how such a gap is
 //! found.
 
-use skep_model::service::Mode;
+use skep_model::services::service::Mode;
 
 use super::automation::label;
 use super::stacks::{deploying, refusal, shop, spec_in};

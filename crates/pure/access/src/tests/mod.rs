@@ -28,12 +28,12 @@ mod volumes;
 
 use std::collections::BTreeMap;
 
-use skep_model::backup::RecoveryKey;
-use skep_model::cluster::Cluster;
-use skep_model::network::NetworkSpec;
-use skep_model::secret::SecretBytes;
-use skep_model::service::{NetworkAttachmentConfig, Service, ServiceSpec, UpdateState, UpdateStatus};
-use skep_model::task::{Mount, MountKind};
+use skep_model::containers::secret::SecretBytes;
+use skep_model::data::backup::RecoveryKey;
+use skep_model::networking::network::NetworkSpec;
+use skep_model::nodes::cluster::Cluster;
+use skep_model::services::service::{NetworkAttachmentConfig, Service, ServiceSpec, UpdateState, UpdateStatus};
+use skep_model::services::task::{Mount, MountKind};
 use skep_model::{ClusterId, Labels, STACK_LABEL, Timestamp};
 use skep_store::{Batch, Change, Format, Store, View};
 

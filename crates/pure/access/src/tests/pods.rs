@@ -1,9 +1,9 @@
 //! Tests of pods that use template services, and that roles and quotas apply to every container of a pod.
 
-use skep_model::lifecycle::{ContainerRole, Hook};
-use skep_model::quota::Quota;
-use skep_model::service::Mode;
-use skep_model::task::{FileTarget, SecretReference};
+use skep_model::admin::quota::Quota;
+use skep_model::services::lifecycle::{ContainerRole, Hook};
+use skep_model::services::service::Mode;
+use skep_model::services::task::{FileTarget, SecretReference};
 use skep_store::Refused;
 
 use super::automation::label;

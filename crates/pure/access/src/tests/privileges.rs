@@ -1,10 +1,10 @@
 //! Tests of the settings that only an admin may give to a service.
 
-use skep_model::container::{DeviceMapping, DeviceRequest, Ulimit};
-use skep_model::extras::Extras;
-use skep_model::service::{EndpointSpec, Mode, PortConfig};
-use skep_model::task::{LogDriver, Placement, Privileges, Seccomp, VolumeOptions};
-use skep_model::volume_owner::CONFINED_LABEL;
+use skep_model::containers::container::{DeviceMapping, DeviceRequest, Ulimit};
+use skep_model::data::volume_owner::CONFINED_LABEL;
+use skep_model::services::extras::Extras;
+use skep_model::services::service::{EndpointSpec, Mode, PortConfig};
+use skep_model::services::task::{LogDriver, Placement, Privileges, Seccomp, VolumeOptions};
 
 use super::*;
 
@@ -60,7 +60,7 @@ fn an_operator_keeps_the_privileges_of_a_service_and_adds_none() {
             |spec| {
                 extras(spec)
                     .blkio_device_weights
-                    .push(skep_model::container::WeightDevice { path: "/dev/sda".into(), weight: 1000 })
+                    .push(skep_model::containers::container::WeightDevice { path: "/dev/sda".into(), weight: 1000 })
             },
             "blkio_config.weight_device",
         ),

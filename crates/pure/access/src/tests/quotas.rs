@@ -1,7 +1,7 @@
 //! Tests that the quota of a stack limits its operators.
 
-use skep_model::quota::Quota;
-use skep_model::service::Mode;
+use skep_model::admin::quota::Quota;
+use skep_model::services::service::Mode;
 use skep_store::Refused;
 
 use super::automation::label;

@@ -1,7 +1,7 @@
 //! Tests of how a restore chooses its snapshots and describes its effect.
 
-use skep_model::backup::{Consistency, Details, SWARM_STATE, Snapshot, Work};
-use skep_model::volume::LocalVolume;
+use skep_model::data::backup::{Consistency, Details, SWARM_STATE, Snapshot, Work};
+use skep_model::data::volume::LocalVolume;
 
 use super::backups::with_target;
 use super::volumes::DATA;

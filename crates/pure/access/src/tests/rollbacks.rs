@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_model::service::{FailureAction, UpdateConfig};
+use skep_model::services::service::{FailureAction, UpdateConfig};
 use skep_store::Refused;
 
 use super::*;

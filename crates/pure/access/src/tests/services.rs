@@ -1,6 +1,6 @@
 //! Tests of writes to services: names are resolved, concurrent changes are detected, and the audit log is written.
 
-use skep_model::task::{FileTarget, SecretReference};
+use skep_model::services::task::{FileTarget, SecretReference};
 use skep_store::Refused;
 
 use super::*;

@@ -1,8 +1,8 @@
 //! Tests of an operator's deploys: the whole file is checked before anything is written or looked up.
 
-use skep_model::extras::Extras;
-use skep_model::stack::Origin;
-use skep_model::stack::request::StackRequest;
+use skep_model::deploys::stack::Origin;
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::services::extras::Extras;
 
 use super::stacks::*;
 use super::*;

@@ -1,11 +1,11 @@
 //! Tests of admitting deploys and rollbacks of stacks. The tests themselves do the leader's part.
 
-use skep_model::network::ENCRYPTED_OPTION;
+use skep_model::deploys::stack::request::{BlobRequest, ServiceRequest, StackRequest};
+use skep_model::deploys::stack::{Condition, Content, Ended, Failure, Gate, Origin, Outcome, Phase, Rollout, Stack};
+use skep_model::networking::network::ENCRYPTED_OPTION;
 use skep_model::resource::Resource;
-use skep_model::service::{EndpointSpec, Mode, PortConfig, UpdateState, UpdateStatus};
-use skep_model::stack::request::{BlobRequest, ServiceRequest, StackRequest};
-use skep_model::stack::{Condition, Content, Ended, Failure, Gate, Origin, Outcome, Phase, Rollout, Stack};
-use skep_model::task::{FileTarget, TaskState, TaskStatus};
+use skep_model::services::service::{EndpointSpec, Mode, PortConfig, UpdateState, UpdateStatus};
+use skep_model::services::task::{FileTarget, TaskState, TaskStatus};
 use skep_model::{MAX_BATCH_BYTES, ServiceId, TaskId};
 use skep_store::{NewTask, Refused};
 
@@ -338,7 +338,7 @@ fn a_stack_of_the_stock_cli_is_taken_over_with_its_tasks_network_and_secret() {
         attach(spec, "shop_net");
         let secret_id = swarm.view().find_secret("shop_key").unwrap().id.clone();
         let file = FileTarget { name: "key".into(), ..FileTarget::default() };
-        spec.task.container.secrets.push(skep_model::task::SecretReference {
+        spec.task.container.secrets.push(skep_model::services::task::SecretReference {
             secret_id,
             secret_name: "shop_key".into(),
             file,
@@ -348,7 +348,7 @@ fn a_stack_of_the_stock_cli_is_taken_over_with_its_tasks_network_and_secret() {
     let mut service = service_request("shop_web", "registry.test/web:1");
     service.spec.task.networks[0].target = "shop_net".into();
     service.spec.task.container.extras =
-        skep_model::extras::Extras { patient_start: true, ..Default::default() }.into_field();
+        skep_model::services::extras::Extras { patient_start: true, ..Default::default() }.into_field();
     service.secrets.push(("shop_key".into(), FileTarget { name: "key".into(), ..FileTarget::default() }));
     let requested = StackRequest {
         name: "shop".into(),

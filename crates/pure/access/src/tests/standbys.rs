@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use skep_model::data::volume::{Home, Origin, Standby, StandbyCopy, Volume};
 use skep_model::resource::Resource;
-use skep_model::volume::{Home, Origin, Standby, StandbyCopy, Volume};
 
 use super::volumes::{DATA, id, marker, promote};
 use super::*;

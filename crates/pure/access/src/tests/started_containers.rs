@@ -6,18 +6,18 @@
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use skep_model::backup::LOADER_LABEL;
-use skep_model::lifecycle::Hook;
-use skep_model::service::Mode;
-use skep_model::stack::Outcome;
-use skep_model::stack::chores::RunRequest;
-use skep_model::stack::previews::PreviewSettings;
-use skep_model::stack::request::{ServiceRequest, StackRequest};
+use skep_model::data::backup::LOADER_LABEL;
+use skep_model::deploys::stack::Outcome;
+use skep_model::deploys::stack::chores::RunRequest;
+use skep_model::deploys::stack::previews::PreviewSettings;
+use skep_model::deploys::stack::request::{ServiceRequest, StackRequest};
+use skep_model::services::lifecycle::Hook;
+use skep_model::services::service::Mode;
 use skep_routes::selection::is_other_proxy;
 
 use super::stacks::deploying;
 use super::*;
-use crate::kinds::restores::isolated;
+use crate::kinds::recovery::restores::isolated;
 
 const STACKS: [&str; 2] = ["shop", "shop--fix"];
 const OPERATOR: &str = "operator:shop,shop--all";

@@ -1,8 +1,8 @@
 //! Tests of importing, copying and renaming volumes.
 
 use skep_model::VolumeId;
-use skep_model::backup::Work;
-use skep_model::volume::{Home, LocalVolume, Marker, Origin, SetAsideCopy, SpentCopy, Volume};
+use skep_model::data::backup::Work;
+use skep_model::data::volume::{Home, LocalVolume, Marker, Origin, SetAsideCopy, SpentCopy, Volume};
 
 use super::volumes::{DATA, id, marker, shop};
 use super::*;

@@ -1,10 +1,10 @@
 //! Tests of replicated volumes: the label that asks for two copies, and the commands on such a volume.
 
 use skep_model::VolumeId;
+use skep_model::data::volume::replication::labels::{COPIES_LABEL, SIZE_LABEL};
+use skep_model::data::volume::replication::*;
+use skep_model::data::volume::{Home, Origin};
 use skep_model::resource::Resource;
-use skep_model::volume::replication::labels::{COPIES_LABEL, SIZE_LABEL};
-use skep_model::volume::replication::*;
-use skep_model::volume::{Home, Origin};
 
 use super::volumes::{DATA, id, promote, shop};
 use super::*;

@@ -1,8 +1,8 @@
 //! Tests of secrets and configs that have several versions under one name.
 
-use skep_model::stack::request::{ArchiveRequest, FilesRequest};
-use skep_model::stack::{Origin, Outcome};
-use skep_model::task::{FileTarget, SecretReference};
+use skep_model::deploys::stack::request::{ArchiveRequest, FilesRequest};
+use skep_model::deploys::stack::{Origin, Outcome};
+use skep_model::services::task::{FileTarget, SecretReference};
 
 use super::stacks::*;
 use super::*;

@@ -1,11 +1,11 @@
 //! Tests of moving a volume, promoting one of its copies, and giving its data up.
 
-use skep_model::assignment::TaskReport;
-use skep_model::node::{Availability, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role};
+use skep_model::data::volume::{Home, HostVolumes, LocalVolume, Marker, Origin, SetAsideCopy, Volume, VolumeStatus};
+use skep_model::nodes::node::{Availability, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role};
 use skep_model::resource::Resource;
-use skep_model::service::Mode;
-use skep_model::task::{TaskState, TaskStatus};
-use skep_model::volume::{Home, HostVolumes, LocalVolume, Marker, Origin, SetAsideCopy, Volume, VolumeStatus};
+use skep_model::services::service::Mode;
+use skep_model::services::task::{TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_model::{Meta, NodeId, TaskId, VolumeId};
 use skep_store::NewTask;
 
@@ -298,7 +298,7 @@ fn undo_takes_the_newest_copy_that_is_not_purged_and_keeps_what_it_displaces() {
 
 #[test]
 fn undo_refuses_the_source_of_a_move_also_when_its_day_has_been_extended() {
-    use skep_model::volume::{SPENT_KEPT, SpentCopy};
+    use skep_model::data::volume::{SPENT_KEPT, SpentCopy};
     let moved_at = Timestamp::from_secs(1);
     for days in [1, 3] {
         let mut swarm = shop();

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::backup::policy::{HOOK_LABEL, MAX_PAUSE_LABEL};
-use skep_model::backup::{Job, JobProgress, JobResult, JobState, Method, RunOrder, Stage};
+use skep_model::data::backup::policy::{HOOK_LABEL, MAX_PAUSE_LABEL};
+use skep_model::data::backup::{Job, JobProgress, JobResult, JobState, Method, RunOrder, Stage};
 
 use super::{Event, MAX_TEXT_BYTES, Step, WAIT_FOR_OTHERS};
 

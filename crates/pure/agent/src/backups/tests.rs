@@ -1,7 +1,7 @@
 //! Tests of a host's backup jobs, above all of when containers are frozen and thawed.
 
-use skep_model::backup::{Credential, Details, Job, JobOrder, Method, Snapshot, Stage, Target};
-use skep_model::volume::Marker;
+use skep_model::data::backup::{Credential, Details, Job, JobOrder, Method, Snapshot, Stage, Target};
+use skep_model::data::volume::Marker;
 use skep_model::{Labels, VolumeId};
 
 use super::*;

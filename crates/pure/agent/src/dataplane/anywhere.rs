@@ -2,10 +2,10 @@
 //! an encrypted tunnel (ADR 0039).
 
 use skep_model::NodeId;
-use skep_model::anywhere::{HOSTS_SUBNET, HOSTS_VNI, PathPlan};
-use skep_model::assignment::AssignmentSet;
-use skep_model::network::{ENCRYPTED_OVERLAY_MTU, NetworkKeys};
-use skep_model::plan::OverlayPlan;
+use skep_model::networking::anywhere::{HOSTS_SUBNET, HOSTS_VNI, PathPlan};
+use skep_model::networking::network::{ENCRYPTED_OVERLAY_MTU, NetworkKeys};
+use skep_model::worker::assignment::AssignmentSet;
+use skep_model::worker::plan::OverlayPlan;
 
 /// Returns `None` while the setting is off. Assignments from the disk give no keys, and then nothing is sent.
 pub(super) fn keys(set: &AssignmentSet) -> Option<NetworkKeys> {

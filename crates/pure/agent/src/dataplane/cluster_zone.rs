@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use skep_model::assignment::AssignmentSet;
-use skep_model::dns::{ClusterZone, SrvRecord};
 use skep_model::kubernetes::services::{CLUSTER_DOMAIN, ClusterPort, ResolvedService};
+use skep_model::networking::dns::{ClusterZone, SrvRecord};
+use skep_model::worker::assignment::AssignmentSet;
 
 /// The names of the last plan, with the Services that they were made from. Most plans change no name.
 #[derive(Default)]

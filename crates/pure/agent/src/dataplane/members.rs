@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use skep_model::assignment::{AssignmentSet, EndpointRecord, Endpoints, ServiceRecord, Services};
-use skep_model::dns::Zone;
-use skep_model::network::{Attachment, BRIDGE, Network, NetworkAllocation};
-use skep_model::plan::Ring;
+use skep_model::networking::dns::Zone;
+use skep_model::networking::network::{Attachment, BRIDGE, Network, NetworkAllocation};
 use skep_model::shared_map::differences;
+use skep_model::worker::assignment::{AssignmentSet, EndpointRecord, Endpoints, ServiceRecord, Services};
+use skep_model::worker::plan::Ring;
 use skep_model::{NodeId, ServiceId, TaskId};
 
 use super::names::{Names, Registration};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use skep_model::TaskId;
-use skep_model::assignment::EndpointRecord;
-use skep_model::dns::Zone;
-use skep_model::network::{Attachment, DualStack};
+use skep_model::networking::dns::Zone;
+use skep_model::networking::network::{Attachment, DualStack};
 use skep_model::shared_map;
+use skep_model::worker::assignment::EndpointRecord;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {

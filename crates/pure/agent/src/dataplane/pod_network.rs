@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::assignment::AssignmentSet;
 use skep_model::kubernetes::POD_NETWORK;
 use skep_model::kubernetes::policies::AddressRange;
 use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ResolvedService, ServiceBackend, pod_gateway};
-use skep_model::plan::{Backend, MeshPort, PodNetworkPlan, Ring, ServicePort};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::assignment::AssignmentSet;
+use skep_model::worker::plan::{Backend, MeshPort, PodNetworkPlan, Ring, ServicePort};
 use skep_model::{NetworkId, NodeId, TaskId};
 
 use super::ring::{self, Candidate, fnv};

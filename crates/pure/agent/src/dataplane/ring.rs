@@ -5,7 +5,7 @@
 //! - By client: there is a fixed number of slots, the same on every host. Each slot goes to the backend with the
 //!   highest score for it (rendezvous hashing), so that adding or removing a backend moves no other backend's clients.
 
-use skep_model::plan::Ring;
+use skep_model::worker::plan::Ring;
 
 /// A backend with its weight.
 pub(super) struct Candidate<'a, T> {

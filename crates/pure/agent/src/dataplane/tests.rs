@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use skep_model::assignment::{EndpointRecord, NodeRecord, ServiceRecord};
-use skep_model::network::{
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::network::{
     Attachment, ENCRYPTED_OVERLAY_MTU, MTU_OPTION, Network, NetworkAllocation, NetworkKeys, NetworkSpec, OVERLAY_MTU,
 };
-use skep_model::secret::SecretBytes;
-use skep_model::service::{PortConfig, Protocol};
-use skep_model::traffic::Traffic;
+use skep_model::networking::traffic::Traffic;
+use skep_model::services::service::{PortConfig, Protocol};
+use skep_model::worker::assignment::{EndpointRecord, NodeRecord, ServiceRecord};
 use skep_model::{ServiceId, Timestamp};
 
 use super::*;

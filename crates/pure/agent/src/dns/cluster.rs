@@ -3,8 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use skep_model::dns::{Answer, ClusterZone, Question};
 use skep_model::kubernetes::services::CLUSTER_DOMAIN;
+use skep_model::networking::dns::{Answer, ClusterZone, Question};
 
 /// Limit of the external names that lead to one another.
 const MAX_ALIASES: usize = 8;

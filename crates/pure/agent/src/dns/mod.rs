@@ -8,7 +8,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use skep_model::dns::{Answer, Question, Zone};
+use skep_model::networking::dns::{Answer, Question, Zone};
 
 mod cluster;
 #[cfg(test)]

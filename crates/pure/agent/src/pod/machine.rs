@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::lifecycle::{ContainerRole, WaitUntil};
-use skep_model::pod_status::{ContainerPhase, Failures, PodStatus};
-use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, RestartCondition, Task};
+use skep_model::services::lifecycle::{ContainerRole, WaitUntil};
+use skep_model::services::pod_status::{ContainerPhase, Failures, PodStatus};
+use skep_model::services::task::{DEFAULT_STOP_GRACE_PERIOD, RestartCondition, Task};
 
 use super::member::{LOST, Member, Step, policy_in_place};
 use super::{Action, Order, Outcome, PodEvent, PodFacts, Process};

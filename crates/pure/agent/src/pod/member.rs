@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::lifecycle::{ContainerRole, Lifecycle, ProbeKind, WaitUntil};
-use skep_model::pod_setup::RunRules;
-use skep_model::pod_status::{ContainerPhase, ContainerReport, Lack, RunEnd};
-use skep_model::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task};
+use skep_model::kubernetes::pod_setup::RunRules;
+use skep_model::services::lifecycle::{ContainerRole, Lifecycle, ProbeKind, WaitUntil};
+use skep_model::services::pod_status::{ContainerPhase, ContainerReport, Lack, RunEnd};
+use skep_model::services::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task};
 use skep_model::time::in_words;
 
 use super::prober::Prober;

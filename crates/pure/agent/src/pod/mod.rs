@@ -15,8 +15,8 @@ use std::time::Duration;
 pub(crate) use machine::PodMachine;
 pub(crate) use member::{backoff, policy_in_place};
 use skep_model::Timestamp;
-use skep_model::lifecycle::ProbeKind;
-use skep_model::pod_status::Lack;
+use skep_model::services::lifecycle::ProbeKind;
+use skep_model::services::pod_status::Lack;
 
 use crate::observation::{ContainerFacts, Exit, Health, Observation, Started};
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skep_model::lifecycle::{Probe, ProbeKind};
+use skep_model::services::lifecycle::{Probe, ProbeKind};
 
 use super::Outcome;
 

@@ -4,13 +4,13 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use skep_model::assignment::{AssignmentSet, Guard};
-use skep_model::lifecycle::{ContainerRole, Hook};
-use skep_model::pod::labels::PodLabels;
-use skep_model::pod_setup::{ContainerSetup, PodInput, PodSetup};
-use skep_model::service::ServiceSpec;
-use skep_model::task::{PodMember, RestartCondition, RestartPolicy, Task, TaskState};
-use skep_model::task_error::DEADLINE_EXCEEDED;
+use skep_model::kubernetes::pod_setup::{ContainerSetup, PodInput, PodSetup};
+use skep_model::services::lifecycle::{ContainerRole, Hook};
+use skep_model::services::pod::labels::PodLabels;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{PodMember, RestartCondition, RestartPolicy, Task, TaskState};
+use skep_model::services::task_error::DEADLINE_EXCEEDED;
+use skep_model::worker::assignment::{AssignmentSet, Guard};
 
 use super::*;
 use crate::task::{Effect, TaskEvent};

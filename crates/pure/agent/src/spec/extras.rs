@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use skep_model::container::{Empty, HealthConfig, HostConfig, StringOrList, ThrottleDevice};
-use skep_model::extras::Extras;
-use skep_model::network::{BRIDGE, HOST};
-use skep_model::sandbox::EndpointRequest;
-use skep_model::task::Task;
-use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_model::containers::container::{Empty, HealthConfig, HostConfig, StringOrList, ThrottleDevice};
+use skep_model::deploys::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_model::networking::network::{BRIDGE, HOST};
+use skep_model::services::extras::Extras;
+use skep_model::services::task::Task;
+use skep_model::worker::sandbox::EndpointRequest;
 
 use super::ContainerPlan;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use skep_model::container::{DeviceMapping, HealthConfig};
-use skep_model::extras::Extras;
-use skep_model::service::{NetworkAttachmentConfig, PortConfig};
-use skep_model::validate::UPDATE_DEADLINE_LABEL;
+use skep_model::containers::container::{DeviceMapping, HealthConfig};
+use skep_model::deploys::validate::UPDATE_DEADLINE_LABEL;
+use skep_model::services::extras::Extras;
+use skep_model::services::service::{NetworkAttachmentConfig, PortConfig};
 
 use super::tests::{node, task};
 use super::*;

@@ -6,8 +6,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use skep_model::pod::labels::{CONTAINER, OF_TASK};
-use skep_model::task::{ContainerSpec, Task};
+use skep_model::services::pod::labels::{CONTAINER, OF_TASK};
+use skep_model::services::task::{ContainerSpec, Task};
 
 use super::{ContainerPlan, extra_hosts};
 

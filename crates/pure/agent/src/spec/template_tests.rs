@@ -1,6 +1,6 @@
 //! Tests of the Go templates in a service's spec, such as `{{.Task.Slot}}`.
 
-use skep_model::template::{Context, Payload, expand};
+use skep_model::services::template::{Context, Payload, expand};
 use std::collections::BTreeMap;
 
 use crate::spec::tests::{node, task};

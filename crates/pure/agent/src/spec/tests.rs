@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use skep_model::network::NetworkSpec;
-use skep_model::service::{NetworkAttachmentConfig, PortConfig};
-use skep_model::task::{NetworkAttachment, TaskSpec, TaskState, TaskStatus};
+use skep_model::networking::network::NetworkSpec;
+use skep_model::services::service::{NetworkAttachmentConfig, PortConfig};
+use skep_model::services::task::{NetworkAttachment, TaskSpec, TaskState, TaskStatus};
 use skep_model::{Meta, NetworkId, ServiceId, TaskId};
 
 use super::*;
@@ -177,7 +177,7 @@ fn a_files_path_follows_from_its_target() {
 #[test]
 fn a_missing_secret_is_an_error() {
     let mut task = task();
-    Arc::make_mut(&mut task.spec).container.secrets.push(skep_model::task::SecretReference {
+    Arc::make_mut(&mut task.spec).container.secrets.push(skep_model::services::task::SecretReference {
         secret_id: "s1".parse().unwrap(),
         secret_name: "key".into(),
         file: FileTarget::default(),

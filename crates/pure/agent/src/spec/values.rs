@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::Labels;
-use skep_model::assignment::AssignmentSet;
-use skep_model::data_set::DataSet;
-use skep_model::pod_setup::{
+use skep_model::containers::secret::SecretBytes;
+use skep_model::kubernetes::data_set::DataSet;
+use skep_model::kubernetes::pod_setup::{
     DataRef, Folder, MAX_WORD_BYTES, PodInput, PodSetup, ProjectedFiles, Projection, RunValues, ValueSource, expand,
     uid,
 };
-use skep_model::secret::SecretBytes;
-use skep_model::task::Task;
+use skep_model::services::task::Task;
+use skep_model::worker::assignment::AssignmentSet;
 
 /// Limit of a container's variables and arguments together. The kernel usually takes no more.
 const MAX_RUN_BYTES: usize = 2 << 20;

@@ -7,10 +7,10 @@ mod pod;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::service::PortConfig;
-use skep_model::task::{ContainerStatus, Task, TaskState, TaskStatus};
-use skep_model::task_end::LOST_WITH_HOST;
-use skep_model::task_error::{DEADLINE_EXCEEDED, UNHEALTHY};
+use skep_model::services::service::PortConfig;
+use skep_model::services::task::{ContainerStatus, Task, TaskState, TaskStatus};
+use skep_model::services::task_end::LOST_WITH_HOST;
+use skep_model::services::task_error::{DEADLINE_EXCEEDED, UNHEALTHY};
 
 use super::{
     ContainerFacts, Drain, Effect, Exit, Health, KILL_MARGIN, LEAVE_TIMEOUT, Observation, RETRY_DELAY, Started,

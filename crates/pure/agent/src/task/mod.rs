@@ -19,11 +19,11 @@ mod tests;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::task::{Task, TaskStatus};
+use skep_model::services::task::{Task, TaskStatus};
 
 use crate::drain::Drain;
 pub use machine::TaskMachine;
-use skep_model::check::FailedCheck;
+use skep_model::services::check::FailedCheck;
 
 pub(crate) use crate::observation::RETRY_DELAY;
 pub use crate::observation::{ContainerFacts, Exit, Health, Observation, Started, ports_awaited};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::service::{PortConfig, Protocol, PublishMode};
-use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, NetworkAttachment, Task, TaskState};
+use skep_model::services::service::{PortConfig, Protocol, PublishMode};
+use skep_model::services::task::{DEFAULT_STOP_GRACE_PERIOD, NetworkAttachment, Task, TaskState};
 
 use super::*;
 use crate::spec::tests::task;

@@ -10,7 +10,7 @@ mod tests;
 
 use std::time::Duration;
 
-use skep_model::volume::{ArrivalState, Duty, VolumeOrder};
+use skep_model::data::volume::{ArrivalState, Duty, VolumeOrder};
 
 use super::pace;
 use super::round::{Failure, Round};

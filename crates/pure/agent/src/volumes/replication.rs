@@ -11,10 +11,10 @@
 #[cfg(test)]
 mod tests;
 
-use skep_model::volume::replication::{
+use skep_model::data::volume::replication::{
     CopyContent, CopyNote, CopyOrder, CopyRole, DiskState, DrbdDevice, LinkOrder, PairPhase, PeerLink,
 };
-use skep_model::volume::{Duty, Marker, VolumeOrder};
+use skep_model::data::volume::{Duty, Marker, VolumeOrder};
 use skep_model::{Labels, Timestamp};
 
 /// Everything that the host knows of one copy.

@@ -1,7 +1,7 @@
 //! The kinds of copy rounds, and the ways in which a round can fail. A round is one pass over a volume's files, in a
 //! move or in the update of a standby (ADR 0028).
 
-use skep_model::cluster::GOSSIP_PORT;
+use skep_model::nodes::cluster::GOSSIP_PORT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Round {

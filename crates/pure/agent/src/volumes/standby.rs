@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::volume::{Duty, HostVolumes, Marker, StandbyGrant, VolumeOrder};
+use skep_model::data::volume::{Duty, HostVolumes, Marker, StandbyGrant, VolumeOrder};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// Retries slow down to the time between updates, but that time counts as within these bounds.
@@ -102,7 +102,7 @@ pub fn granted_pause(
 
 #[cfg(test)]
 mod tests {
-    use skep_model::volume::StandbyCopy;
+    use skep_model::data::volume::StandbyCopy;
     use skep_model::{Labels, VolumeId};
 
     use super::*;

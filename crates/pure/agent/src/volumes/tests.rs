@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_model::VolumeId;
-use skep_model::volume::{Grant, LocalVolume, SetAsideCopy, StandbyCopy};
+use skep_model::data::volume::{Grant, LocalVolume, SetAsideCopy, StandbyCopy};
 
 use super::*;
 

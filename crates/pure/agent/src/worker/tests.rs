@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use skep_model::assignment::{Guard, NodeRecord, Predecessor};
-use skep_model::task::{Mount, NetworkAttachment};
+use skep_model::services::task::{Mount, NetworkAttachment};
+use skep_model::worker::assignment::{Guard, NodeRecord, Predecessor};
 
 use super::*;
 use crate::task::{ContainerFacts, Exit, Observation, Started};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::Deserialize;
-use skep_model::container::{ContainerConfig, ContainerRestartPolicy, HostConfig, MountPoint, PortBinding};
+use skep_model::containers::container::{ContainerConfig, ContainerRestartPolicy, HostConfig, MountPoint, PortBinding};
 
 use crate::dns::name_servers;
 use crate::network::EndpointsConfig;
@@ -150,7 +150,7 @@ impl UpdateBody {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
-    use skep_model::container::StringOrList;
+    use skep_model::containers::container::StringOrList;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
-use skep_model::network as model;
-use skep_model::sandbox::LocalNetworkSpec;
+use skep_model::networking::network as model;
+use skep_model::worker::sandbox::LocalNetworkSpec;
 
 use super::{CreateRequest, IpamConfig};
 use crate::ConvertError;

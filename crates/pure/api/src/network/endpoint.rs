@@ -59,7 +59,7 @@ pub struct EndpointIpam {
 
 impl EndpointSettings {
     /// Converts the settings for `network`. Fails if an endpoint here cannot have one of them.
-    pub fn into_request(self, network: String) -> Result<skep_model::sandbox::EndpointRequest, ConvertError> {
+    pub fn into_request(self, network: String) -> Result<skep_model::worker::sandbox::EndpointRequest, ConvertError> {
         let ipam = self.ipam_config.unwrap_or_default();
         let link_local = ipam.link_local_ips.iter().map(|text| match text.parse() {
             Ok(IpAddr::V4(address)) if address.is_link_local() => Ok(address.into()),
@@ -67,7 +67,7 @@ impl EndpointSettings {
             _ => ConvertError::invalid(format!("invalid link-local IP address: {text}")),
         });
         let links = self.links.unwrap_or_default();
-        if let Some(error) = links.iter().find_map(|link| skep_model::sandbox::parse_link(link).err()) {
+        if let Some(error) = links.iter().find_map(|link| skep_model::worker::sandbox::parse_link(link).err()) {
             return Err(ConvertError::Invalid(error));
         }
         let address = match ipam.ipv4_address.as_str() {
@@ -79,7 +79,7 @@ impl EndpointSettings {
             text => Some(text.parse().map_err(|_| ConvertError::Invalid(format!("invalid IPv6 address: {text}")))?),
         };
         let mac = if self.mac_address.is_empty() { None } else { Some(parse_mac(&self.mac_address)?) };
-        let request = skep_model::sandbox::EndpointRequest {
+        let request = skep_model::worker::sandbox::EndpointRequest {
             network,
             aliases: self.aliases.unwrap_or_default(),
             links,

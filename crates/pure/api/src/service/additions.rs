@@ -4,7 +4,7 @@
 //! The field is beside the spec and not inside it, so that no client takes it for something that a request can set.
 
 use serde_json::{Map, Value, json};
-use skep_model::service::Service;
+use skep_model::services::service::Service;
 
 /// Returns `None` for a service that has no such settings.
 pub(super) fn shown(service: &Service) -> Option<Value> {

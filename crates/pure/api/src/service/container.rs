@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skep_model::Labels;
-use skep_model::container::{StringOrList, Ulimit};
+use skep_model::containers::container::{StringOrList, Ulimit};
 
 use crate::is_default;
 
@@ -119,7 +119,7 @@ pub struct AppArmorOptions {
     pub mode: String,
 }
 
-/// [`skep_model::container::HealthConfig`] with Go's `omitempty` on every field.
+/// [`skep_model::containers::container::HealthConfig`] with Go's `omitempty` on every field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthConfig {
@@ -166,7 +166,7 @@ pub struct Mount {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_options: Option<MountVolume>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub image_options: Option<skep_model::container::ImageMountOptions>,
+    pub image_options: Option<skep_model::containers::container::ImageMountOptions>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tmpfs_options: Option<MountTmpfs>,
     #[serde(skip_serializing_if = "Option::is_none")]

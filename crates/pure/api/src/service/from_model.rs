@@ -1,10 +1,10 @@
 //! Conversion from the model to responses: moby's `serviceFromGRPC`.
 
-use skep_model::container::StringOrList;
-use skep_model::service as model;
-use skep_model::service::{FailureAction, Mode, PublishMode, ResolutionMode, UpdateOrder, UpdateState};
-use skep_model::task as task_model;
-use skep_model::task::{MountKind, RestartCondition};
+use skep_model::containers::container::StringOrList;
+use skep_model::services::service as model;
+use skep_model::services::service::{FailureAction, Mode, PublishMode, ResolutionMode, UpdateOrder, UpdateState};
+use skep_model::services::task as task_model;
+use skep_model::services::task::{MountKind, RestartCondition};
 
 use super::container::{
     ConfigReference, ContainerSpec, DnsConfig, FileTarget, HealthConfig, Mount, MountBind, MountTmpfs, MountVolume,
@@ -298,8 +298,8 @@ impl From<&task_model::FileTarget> for FileTarget {
     }
 }
 
-impl From<&skep_model::container::HealthConfig> for HealthConfig {
-    fn from(h: &skep_model::container::HealthConfig) -> Self {
+impl From<&skep_model::containers::container::HealthConfig> for HealthConfig {
+    fn from(h: &skep_model::containers::container::HealthConfig) -> Self {
         Self {
             test: h.test.clone(),
             interval: h.interval,
@@ -342,7 +342,7 @@ impl From<&task_model::Mount> for Mount {
                     .map(|(name, options)| VolumeDriver { name: name.clone(), options: options.clone() }),
             }),
             image_options: (!mount.image_subpath.is_empty())
-                .then(|| skep_model::container::ImageMountOptions { subpath: mount.image_subpath.clone() }),
+                .then(|| skep_model::containers::container::ImageMountOptions { subpath: mount.image_subpath.clone() }),
             tmpfs_options: mount.tmpfs.as_ref().map(|t| MountTmpfs {
                 size_bytes: t.size_bytes,
                 mode: t.mode,

@@ -1,11 +1,11 @@
 //! Conversion from requests to the model: moby's `serviceSpecToGRPC`. Refuses what is not supported.
 
-use skep_model::container::{HealthConfig, LOG_DRIVERS};
+use skep_model::containers::container::{HealthConfig, LOG_DRIVERS};
 use skep_model::error::RpcCode;
-use skep_model::service as model;
-use skep_model::service::{FailureAction, Mode, Protocol, PublishMode, ResolutionMode, UpdateOrder};
-use skep_model::task as task_model;
-use skep_model::task::{MountKind, RestartCondition};
+use skep_model::services::service as model;
+use skep_model::services::service::{FailureAction, Mode, Protocol, PublishMode, ResolutionMode, UpdateOrder};
+use skep_model::services::task as task_model;
+use skep_model::services::task::{MountKind, RestartCondition};
 
 use super::container::{ConfigReference, ContainerSpec, DnsConfig, FileTarget, Mount, MountBind, SecretReference};
 use super::policy::{LogDriver, Placement, ResourceLimit, ResourceRequirements, RestartPolicy, UpdateConfig};

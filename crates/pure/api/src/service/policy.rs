@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use skep_model::generic as model;
+use skep_model::nodes::generic as model;
 
 use crate::{ConvertError, is_default};
 

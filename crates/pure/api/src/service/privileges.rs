@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use skep_model::task as model;
-use skep_model::task::{AppArmor, Seccomp};
+use skep_model::services::task as model;
+use skep_model::services::task::{AppArmor, Seccomp};
 
 use super::container::{AppArmorOptions, CredentialSpec, Privileges, SeccompOptions, SelinuxContext};
 use super::words::{self, SeccompMode};

@@ -2,7 +2,7 @@
 //! settings are refused.
 
 use serde_json::{Value, json};
-use skep_model::service as model;
+use skep_model::services::service as model;
 
 use super::*;
 use crate::{ConvertError, go_json};
@@ -214,7 +214,7 @@ fn a_stored_name_server_that_is_no_address_is_not_shown_and_replaces_no_task_at_
     let shown = back(&stored);
     assert_eq!(shown["TaskTemplate"]["ContainerSpec"]["DNSConfig"], json!({ "Nameservers": ["10.0.0.53"] }));
     let mut sent = into_model(&shown).unwrap();
-    skep_model::extras::carry_over(&mut sent, &stored, &|_| None);
+    skep_model::services::extras::carry_over(&mut sent, &stored, &|_| None);
     assert_eq!(sent, stored);
 }
 

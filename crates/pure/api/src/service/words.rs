@@ -1,8 +1,8 @@
 //! Parses the keyword fields of a service's spec, such as a port's protocol. Docker treats an unknown keyword as the
 //! default. skep does the same, and adds a warning.
 
-use skep_model::service::{Protocol, PublishMode};
-use skep_model::task::AppArmor;
+use skep_model::services::service::{Protocol, PublishMode};
+use skep_model::services::task::AppArmor;
 
 use super::ServiceSpec;
 

@@ -11,7 +11,7 @@ mod stage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use crate::error::{Error, Lines, Result, fail, suggestion};
 use crate::lint::{self, Warning};

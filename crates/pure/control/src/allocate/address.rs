@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use skep_model::NetworkId;
-use skep_model::network::Network;
+use skep_model::networking::network::Network;
 use skep_store::View;
 
 use super::fixed;

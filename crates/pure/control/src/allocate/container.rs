@@ -3,7 +3,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use skep_model::network::{Attachment, Network};
+use skep_model::networking::network::{Attachment, Network};
 use skep_model::{ContainerId, NetworkId, NodeId};
 use skep_store::{Change, LookupError, View};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::network::Network;
-use skep_model::stack::{Revision, Stack};
+use skep_model::deploys::stack::{Revision, Stack};
+use skep_model::networking::network::Network;
 use skep_store::{AddressOwner, View};
 
 /// The addresses on a network that services ask for, which nobody else may get. This includes services that a deploy
@@ -56,7 +56,7 @@ mod tests {
     use std::time::Duration;
 
     use skep_model::ServiceId;
-    use skep_model::network::NetworkSpec;
+    use skep_model::networking::network::NetworkSpec;
     use skep_store::Change;
 
     use super::*;

@@ -3,7 +3,7 @@
 
 use skep_model::ServiceId;
 use skep_model::kubernetes::services::ClusterService;
-use skep_model::task::NetworkAttachment;
+use skep_model::services::task::NetworkAttachment;
 use skep_store::Change;
 
 use super::service;

@@ -7,13 +7,13 @@ use std::ops::RangeInclusive;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use skep_model::NetworkId;
-use skep_model::anywhere::HOSTS_VNI;
-use skep_model::cluster::address_pools;
-use skep_model::network::{
+use skep_model::networking::anywhere::HOSTS_VNI;
+use skep_model::networking::network::{
     DualStack, Network, NetworkAllocation, NetworkSpec, SubnetChoice, VNI_LAST, VNI_START, subnet6,
 };
-use skep_model::node::Node;
-use skep_model::task_error::SUBNET_OVERLAPS;
+use skep_model::nodes::cluster::address_pools;
+use skep_model::nodes::node::Node;
+use skep_model::services::task_error::SUBNET_OVERLAPS;
 use skep_store::{Change, View};
 
 use super::address;

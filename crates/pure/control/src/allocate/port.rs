@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_access::swarm_ports;
-use skep_model::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST, PortConfig, Protocol, PublishMode, Service};
+use skep_model::services::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST, PortConfig, Protocol, PublishMode, Service};
 use skep_store::View;
 
 /// The spec's ports with all published ingress ports filled in. Ports given earlier are kept. `None` if no port is

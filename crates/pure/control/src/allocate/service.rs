@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use skep_model::ServiceId;
-use skep_model::network::{HOST_NETWORKS, Network};
-use skep_model::service::{Endpoint, EndpointSpec, ResolutionMode, Service, ServiceSpec, VirtualIp};
+use skep_model::networking::network::{HOST_NETWORKS, Network};
+use skep_model::services::service::{Endpoint, EndpointSpec, ResolutionMode, Service, ServiceSpec, VirtualIp};
 use skep_store::{Change, View};
 
 use super::{address, network, port};

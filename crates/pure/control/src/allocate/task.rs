@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::ServiceId;
-use skep_model::network::Network;
-use skep_model::service::Service;
-use skep_model::task::{NetworkAttachment, Task, TaskState};
+use skep_model::networking::network::Network;
+use skep_model::services::service::Service;
+use skep_model::services::task::{NetworkAttachment, Task, TaskState};
 use skep_store::{Change, View};
 
 use super::address::Pools;

@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use skep_model::NetworkId;
-use skep_model::network::{Ipv6Pool, Network, NetworkSpec, VXLAN_ID_OPTION};
-use skep_model::service::{EndpointSpec, NetworkAttachmentConfig, PortConfig, Protocol, ServiceSpec};
+use skep_model::networking::network::{Ipv6Pool, Network, NetworkSpec, VXLAN_ID_OPTION};
+use skep_model::services::service::{EndpointSpec, NetworkAttachmentConfig, PortConfig, Protocol, ServiceSpec};
 use skep_store::Change;
 
 use super::{AttachmentRequest, Unattachable, attach};
@@ -128,9 +128,9 @@ fn a_network_with_ipv6_gets_a_gateway_in_both_subnets() {
     assert_eq!(six("a", Some("fd00:a::/64"), None).as_deref(), Some("fd00:a::1/64"));
     assert_eq!(six("b", Some("fd00:b::/48"), Some("fd00:b::ffff")).as_deref(), Some("fd00:b::ffff/48"));
     assert_eq!(six("c", Some("fd00:b::/64"), None), None, "it overlaps");
-    let chosen = skep_model::network::unique_local_subnet(&"d".parse().unwrap());
+    let chosen = skep_model::networking::network::unique_local_subnet(&"d".parse().unwrap());
     assert_eq!(six("d", None, None), Some(format!("{}1/64", chosen.addr())));
-    let chosen = skep_model::network::unique_local_subnet(&"e".parse().unwrap());
+    let chosen = skep_model::networking::network::unique_local_subnet(&"e".parse().unwrap());
     assert_eq!(six("e", Some("::/96"), None), Some(format!("{}1/96", chosen.addr())));
 }
 
@@ -242,8 +242,8 @@ fn subnets_do_not_overlap_a_hosts_own_network() {
     let admitted = crate::membership::admit(
         world.view(),
         &id,
-        skep_model::node::Role::Worker,
-        skep_model::node::Availability::Active,
+        skep_model::nodes::node::Role::Worker,
+        skep_model::nodes::node::Availability::Active,
         "n2",
         world.now,
     );

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use skep_model::anywhere::{HOSTS_SUBNET, hosts_network_id};
-use skep_model::node::ManagerInfo;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::anywhere::{HOSTS_SUBNET, hosts_network_id};
+use skep_model::nodes::node::ManagerInfo;
 use skep_model::resource::Resource;
-use skep_model::secret::SecretBytes;
 use skep_store::Change;
 
 use super::*;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::automation::scale::{Obstacle, Scale};
+use skep_model::deploys::automation::scale::{Obstacle, Scale};
 use skep_model::time::in_words;
 
 /// The load is averaged over this time, or over the cooldown if that is shorter.

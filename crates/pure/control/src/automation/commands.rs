@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use skep_model::NodeId;
 use skep_model::Timestamp;
-use skep_model::automation::commands::{CommandRequest, CommandResult, CommandRuns, ScheduledCommand};
-use skep_model::automation::cron::{DEFAULT_DEADLINE, Run, RunState, append_output};
-use skep_model::automation::{Feature, other_tools};
-use skep_model::node::NodeState;
+use skep_model::deploys::automation::commands::{CommandRequest, CommandResult, CommandRuns, ScheduledCommand};
+use skep_model::deploys::automation::cron::{DEFAULT_DEADLINE, Run, RunState, append_output};
+use skep_model::deploys::automation::{Feature, other_tools};
+use skep_model::nodes::node::NodeState;
 use skep_model::schedule::CLOCK_MARGIN;
-use skep_model::service::Service;
-use skep_model::task::TaskState;
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::{Change, View};
 
 /// Number of ended runs that are kept of each command.
@@ -159,8 +159,8 @@ pub(super) fn sentence(name: &str, Run { number, state, reason, .. }: &Run) -> S
 mod tests {
     use std::time::Duration;
 
+    use skep_model::admin::settings::{OTHER_TOOLS, Settings};
     use skep_model::resource::{ONLY, Resource};
-    use skep_model::settings::{OTHER_TOOLS, Settings};
 
     use super::*;
     use crate::tests::World;

@@ -1,18 +1,20 @@
 //! Describes a service's automation for people: in `explain`, lists, alerts and the dashboard.
 
 use skep_model::Timestamp;
-use skep_model::automation::canary::{Canary, TrialVerdict};
-use skep_model::automation::cron::{Cron, Run, RunState};
-use skep_model::automation::images::{ImageStage, ImageUpdates};
-use skep_model::automation::placement::PlacementRules;
-use skep_model::automation::scale::{Obstacle, Scale};
-use skep_model::automation::{AutomationRecord, other_tools};
-use skep_model::backup::BackupTarget;
-use skep_model::backup::policy::SCHEDULE_LABEL;
-use skep_model::overview::{AutomationDetail, AutomationFeature, AutomationRow, DecisionRow, ScheduledRunRow};
-use skep_model::reference::shortened;
+use skep_model::containers::reference::shortened;
+use skep_model::data::backup::BackupTarget;
+use skep_model::data::backup::policy::SCHEDULE_LABEL;
+use skep_model::deploys::automation::canary::{Canary, TrialVerdict};
+use skep_model::deploys::automation::cron::{Cron, Run, RunState};
+use skep_model::deploys::automation::images::{ImageStage, ImageUpdates};
+use skep_model::deploys::automation::placement::PlacementRules;
+use skep_model::deploys::automation::scale::{Obstacle, Scale};
+use skep_model::deploys::automation::{AutomationRecord, other_tools};
+use skep_model::monitoring::overview::{
+    AutomationDetail, AutomationFeature, AutomationRow, DecisionRow, ScheduledRunRow,
+};
 use skep_model::resource::ONLY;
-use skep_model::service::Service;
+use skep_model::services::service::Service;
 use skep_model::size::format_bytes;
 use skep_model::time::in_words;
 use skep_store::View;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_access::{put_to_sleep, wake_up};
-use skep_model::stack::Stack;
+use skep_model::deploys::stack::Stack;
 use skep_model::{ServiceId, Timestamp};
 
 use super::meters::Meters;

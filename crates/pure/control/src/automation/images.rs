@@ -10,17 +10,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_model::automation::Feature;
-use skep_model::automation::images::{ImageCandidate, ImageStage, ImageUpdates, ImageWatch};
-use skep_model::backup::BackupRun;
-use skep_model::images::{HostImages, ImageState};
-use skep_model::node::NodeState;
-use skep_model::node::normal_architecture;
-use skep_model::reference::shortened;
+use skep_model::containers::reference::shortened;
+use skep_model::data::backup::BackupRun;
+use skep_model::deploys::automation::Feature;
+use skep_model::deploys::automation::images::{ImageCandidate, ImageStage, ImageUpdates, ImageWatch};
+use skep_model::deploys::stack::{Outcome, Stack};
+use skep_model::nodes::node::NodeState;
+use skep_model::nodes::node::normal_architecture;
 use skep_model::schedule::CLOCK_MARGIN;
-use skep_model::service::{Service, UpdateState};
-use skep_model::stack::{Outcome, Stack};
+use skep_model::services::service::{Service, UpdateState};
 use skep_model::time::in_words;
+use skep_model::worker::images::{HostImages, ImageState};
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::{Change, View};
 

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_model::automation::Feature;
-use skep_model::automation::scale::{Obstacle, Scale, Scaling};
-use skep_model::load::{Comparison, LoadReport, READING_PERIOD, Reading};
-use skep_model::node::NodeState;
-use skep_model::service::{Service, UpdateState};
+use skep_model::deploys::automation::Feature;
+use skep_model::deploys::automation::scale::{Obstacle, Scale, Scaling};
+use skep_model::nodes::node::NodeState;
+use skep_model::routing::load::{Comparison, LoadReport, READING_PERIOD, Reading};
+use skep_model::services::service::{Service, UpdateState};
 use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::{Change, View};
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_model::ServiceId;
-use skep_model::automation::AutomationRecord;
-use skep_model::automation::canary::Canary;
-use skep_model::automation::scale::Scale;
-use skep_model::load::{CanaryShare, Meter};
-use skep_model::service::Service;
-use skep_model::settings::Settings;
-use skep_model::stack::chores::ServiceStop;
-use skep_model::stack::previews::Preview;
+use skep_model::admin::settings::Settings;
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::deploys::automation::canary::Canary;
+use skep_model::deploys::automation::scale::Scale;
+use skep_model::deploys::stack::chores::ServiceStop;
+use skep_model::deploys::stack::previews::Preview;
+use skep_model::routing::load::{CanaryShare, Meter};
+use skep_model::services::service::Service;
 use skep_routes::selection::may_have_routes;
 use skep_store::{Event, Object, View};
 

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use skep_model::pod_status::Failures;
-use skep_model::service::{DEFAULT_UPDATE_MONITOR, Service, ServiceSpec};
-use skep_model::task::{RestartCondition, Task, TaskState};
-use skep_model::task_end::{LOST_WITH_HOST, has_failed};
-use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_model::deploys::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_model::services::pod_status::Failures;
+use skep_model::services::service::{DEFAULT_UPDATE_MONITOR, Service, ServiceSpec};
+use skep_model::services::task::{RestartCondition, Task, TaskState};
+use skep_model::services::task_end::{LOST_WITH_HOST, has_failed};
 use skep_store::View;
 
 /// The state of a task that has to prove itself: a canary, or the new task of an update or a move.

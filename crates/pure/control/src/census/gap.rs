@@ -6,8 +6,8 @@
 
 use std::fmt;
 
-use skep_model::node::Availability;
-use skep_model::service::{Mode, Service};
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::{Mode, Service};
 use skep_store::View;
 
 use super::{desired_nodes, has_ended_well, is_rolled_back_job};

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use skep_model::STACK_LABEL;
-use skep_model::service::Service;
-use skep_model::stack::{Content, Phase, Stack};
-use skep_model::task::{RestartCondition, Task, TaskState};
+use skep_model::deploys::stack::{Content, Phase, Stack};
+use skep_model::services::service::Service;
+use skep_model::services::task::{RestartCondition, Task, TaskState};
 use skep_store::{SlotKey, View};
 
 /// Whether the service is a job that others wait for. A task that is lost is never replaced: it may have run.
@@ -45,8 +45,8 @@ pub(crate) fn is_failed_one_shot(view: &View, service: &Service, task: &Task) ->
     let was_short = task.ran_since.is_none_or(|since| task.status.at.since(since) < LONGEST_RUN);
     if !has_exited
         || !was_short
-        || skep_model::task_end::is_server(spec)
-        || skep_model::volume::database::is_server(&spec.task.container)
+        || skep_model::services::task_end::is_server(spec)
+        || skep_model::data::volume::database::is_server(&spec.task.container)
     {
         return false;
     }

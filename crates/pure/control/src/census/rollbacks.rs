@@ -1,10 +1,10 @@
 //! Tells whether a service has been rolled back, and whether a job belongs to a revision that was rolled back.
 
 use skep_model::STACK_LABEL;
-use skep_model::automation::cron::is_one_off;
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::stack::{Origin, Outcome, Phase, Revision, Stack};
 use skep_model::resource::Stored;
-use skep_model::service::{Service, UpdateState, UpdateStatus};
-use skep_model::stack::{Origin, Outcome, Phase, Revision, Stack};
+use skep_model::services::service::{Service, UpdateState, UpdateStatus};
 use skep_store::View;
 
 fn stack_of<'a>(view: &'a View, service: &Service) -> Option<Stored<'a, Stack>> {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::scheduling::TaintEffect;
-use skep_model::service::Service;
-use skep_model::task::TaskState;
+use skep_model::kubernetes::scheduling::TaintEffect;
+use skep_model::nodes::node::{Availability, Node, NodeState};
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::View;
 
 use super::is_barred_migration;

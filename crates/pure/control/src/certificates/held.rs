@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 
 use skep_model::Timestamp;
-use skep_model::certificate::{Certificate, EAST_WEST_ISSUER, LOCAL_ISSUER};
-use skep_model::proxy::Purpose;
+use skep_model::routing::certificate::{Certificate, EAST_WEST_ISSUER, LOCAL_ISSUER};
+use skep_model::routing::proxy::Purpose;
 use skep_routes::certificates::{Validity, served_names};
 use skep_store::View;
 

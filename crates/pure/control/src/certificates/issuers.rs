@@ -1,13 +1,13 @@
 //! Finds the issuer and the keys for a certificate that a Kubernetes object asks for.
 
 use skep_model::Labels;
-use skep_model::certificate_request::{
-    AUTHORITY, AcmeSolver, CHAIN, CertificateIssuer, CertificateRequest, PRIVATE_KEY, RequestedCertificate, SignedKey,
-};
 use skep_model::kubernetes::data::DataSet;
 use skep_model::kubernetes::{Document, ObjectName};
-use skep_model::proxy::{self, ProxySettings};
 use skep_model::resource::Stored;
+use skep_model::routing::certificate_request::{
+    AUTHORITY, AcmeSolver, CHAIN, CertificateIssuer, CertificateRequest, PRIVATE_KEY, RequestedCertificate, SignedKey,
+};
+use skep_model::routing::proxy::{self, ProxySettings};
 use skep_routes::settings::{Challenge, Resolver, Settings};
 use skep_store::View;
 
@@ -34,7 +34,7 @@ pub fn is_for_admins(name: &str, issuer: &CertificateIssuer) -> bool {
     }
 }
 
-/// See [`skep_model::certificate_request::IssuerAttempt::basis`].
+/// See [`skep_model::routing::certificate_request::IssuerAttempt::basis`].
 pub fn basis(view: &View, issuer: &str) -> u64 {
     let secrets = match view.get::<CertificateIssuer>(issuer).map(|stored| stored.spec) {
         None | Some(CertificateIssuer::SelfSigned) => Vec::new(),

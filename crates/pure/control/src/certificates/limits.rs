@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::certificate::{Certificate, WAITS};
-use skep_model::certificate_request::CertificateRequest;
+use skep_model::routing::certificate::{Certificate, WAITS};
+use skep_model::routing::certificate_request::CertificateRequest;
 use skep_routes::certificates::Issuer;
 use skep_routes::resolver::LETS_ENCRYPT;
 use skep_store::View;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::certificate::Certificate;
+use skep_model::routing::certificate::Certificate;
 use skep_routes::certificates::{Issuer, Validity};
 use skep_routes::resolver::Resolver;
 use skep_store::View;

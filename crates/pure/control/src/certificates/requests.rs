@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::certificate::FailedOrder;
-use skep_model::certificate_request::{
+use skep_model::resource::Stored;
+use skep_model::routing::certificate::FailedOrder;
+use skep_model::routing::certificate_request::{
     CertificateIssuer, CertificateRequest, GrantedCertificate, IssuerAttempt, RenewBefore, RequestProgress,
     RequestedCertificate, SignedKey,
 };
-use skep_model::resource::Stored;
 use skep_routes::certificates::Issuer;
 use skep_store::{Change, View};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::certificate::{Certificate, FailedOrder, is_public_reason};
-use skep_model::certificate_request::CertificateRequest;
-use skep_model::proxy::CertificateStatus;
+use skep_model::routing::certificate::{Certificate, FailedOrder, is_public_reason};
+use skep_model::routing::certificate_request::CertificateRequest;
+use skep_model::routing::proxy::CertificateStatus;
 use skep_routes::certificates::{Issuer, Validity};
 use skep_routes::rule::covers;
 use skep_store::View;

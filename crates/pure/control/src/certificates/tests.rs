@@ -1,9 +1,9 @@
 //! Tests of when the leader orders, renews and retries certificates.
 
 use skep_model::SecretId;
-use skep_model::proxy::{HTTP_LABEL, ProxySettings, Purpose};
+use skep_model::containers::secret::Secret;
 use skep_model::resource::ONLY;
-use skep_model::secret::Secret;
+use skep_model::routing::proxy::{HTTP_LABEL, ProxySettings, Purpose};
 
 use super::*;
 use crate::tests::World;

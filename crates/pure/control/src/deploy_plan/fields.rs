@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::stack::plan::{FieldChange, HIDDEN};
-use skep_model::task::{ConfigReference, ContainerSpec, SecretReference};
-use skep_model::{Labels, user_namespace};
+use skep_model::Labels;
+use skep_model::containers::user_namespace;
+use skep_model::deploys::stack::plan::{FieldChange, HIDDEN};
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::task::{ConfigReference, ContainerSpec, SecretReference};
 use skep_store::View;
 
 /// Digits of an image's digest that are shown.

@@ -8,11 +8,11 @@ mod moves;
 mod simulation;
 
 use skep_access::next_runs;
-use skep_model::service::ServiceSpec;
-use skep_model::stack::plan::{DataPlan, PlannedAction, ServicePlan, StackPlan};
-use skep_model::stack::variables;
-use skep_model::stack::{Content, Origin, Revision, Stack};
-use skep_model::volume::Volume;
+use skep_model::data::volume::Volume;
+use skep_model::deploys::stack::plan::{DataPlan, PlannedAction, ServicePlan, StackPlan};
+use skep_model::deploys::stack::variables;
+use skep_model::deploys::stack::{Content, Origin, Revision, Stack};
+use skep_model::services::service::ServiceSpec;
 use skep_model::{Labels, STACK_LABEL, Timestamp};
 use skep_store::View;
 

@@ -2,8 +2,8 @@
 //! tasks of unchanged services.
 
 use skep_model::NodeId;
+use skep_model::data::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, Volume, VolumeStatus};
 use skep_model::resource::{Owner, Resource};
-use skep_model::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, Volume, VolumeStatus};
 use skep_store::{Change, View};
 
 use crate::volumes::users;

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::assignment::TaskReport;
-use skep_model::stack::plan::{PlannedAction, ServicePlan};
-use skep_model::stack::{Failure, Phase, Rollout, Stack};
-use skep_model::task::{Task, TaskState, TaskStatus};
+use skep_model::deploys::stack::plan::{PlannedAction, ServicePlan};
+use skep_model::deploys::stack::{Failure, Phase, Rollout, Stack};
+use skep_model::services::task::{Task, TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_model::{STACK_LABEL, TaskId, Timestamp};
 use skep_store::{Batch, Change, Object, Store, View};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::node::{Node, NodeState};
+use skep_model::nodes::node::{Node, NodeState};
 use skep_model::shared_map::{SharedMap, differences};
 use skep_store::View;
 

@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::assignment::{AssignmentSet, Endpoints};
-use skep_model::node::NodeState;
+use skep_model::nodes::node::NodeState;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::shared_map::differences;
-use skep_model::task::{Task, TaskState};
+use skep_model::worker::assignment::{AssignmentSet, Endpoints};
 use skep_model::{NetworkId, NodeId, TaskId};
 use skep_store::View;
 

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use skep_model::assignment::{AssignmentSet, Guard, Predecessor};
-use skep_model::node::{NodeState, Role};
-use skep_model::service::Service;
-use skep_model::storage::{FAILOVER_DELAY_LABEL, written_by};
-use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_model::nodes::node::{NodeState, Role};
+use skep_model::services::service::Service;
+use skep_model::services::storage::{FAILOVER_DELAY_LABEL, written_by};
+use skep_model::services::task::{Task, TaskSpec, TaskState};
+use skep_model::worker::assignment::{AssignmentSet, Guard, Predecessor};
 use skep_model::{Labels, NodeId};
 use skep_store::{Event, Object, SlotKey, View};
 

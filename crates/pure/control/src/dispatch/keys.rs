@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use skep_model::anywhere::TunnelKeys;
-use skep_model::network::NetworkKeys;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::anywhere::TunnelKeys;
+use skep_model::networking::network::NetworkKeys;
 use skep_model::resource::{ONLY, Resource};
-use skep_model::secret::SecretBytes;
 use skep_model::{NetworkId, Timestamp};
 use skep_store::{Change, View};
 
@@ -43,10 +43,10 @@ fn is_due(keys: &NetworkKeys, now: Timestamp) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
-    use skep_model::network::{Network, NetworkKeys, NetworkSpec};
-    use skep_model::secret::SecretBytes;
-    use skep_model::service::NetworkAttachmentConfig;
-    use skep_model::task::Placement;
+    use skep_model::containers::secret::SecretBytes;
+    use skep_model::networking::network::{Network, NetworkKeys, NetworkSpec};
+    use skep_model::services::service::NetworkAttachmentConfig;
+    use skep_model::services::task::Placement;
     use skep_store::Change;
 
     use super::super::assignments;

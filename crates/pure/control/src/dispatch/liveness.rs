@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use skep_model::node::{Node, NodeState};
+use skep_model::nodes::node::{Node, NodeState};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, View};
 

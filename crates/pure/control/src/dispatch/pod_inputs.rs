@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use skep_access::kubernetes::{for_audiences, pod_token};
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::data_set::{DataSet, ROOT_CA_KEY, ROOT_CA_NAME};
-use skep_model::node::Node;
-use skep_model::pod::JOB_INDEX_LABEL;
-use skep_model::pod_setup::{DataRef, PodInput, PodSetup};
-use skep_model::secret::SecretBytes;
-use skep_model::task::Task;
-use skep_model::workload::PodEdit;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::kubernetes::data_set::{DataSet, ROOT_CA_KEY, ROOT_CA_NAME};
+use skep_model::kubernetes::pod_setup::{DataRef, PodInput, PodSetup};
+use skep_model::kubernetes::workload::PodEdit;
+use skep_model::nodes::node::Node;
+use skep_model::services::pod::JOB_INDEX_LABEL;
+use skep_model::services::task::Task;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_store::{Event, Object, View};
 
 /// Keeps what the nodes of one View share.

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use skep_model::SecretId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::certificate::{Certificate, Challenge};
-use skep_model::proxy::Purpose;
-use skep_model::secret::Secret;
+use skep_model::containers::secret::Secret;
+use skep_model::routing::certificate::{Certificate, Challenge};
+use skep_model::routing::proxy::Purpose;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_store::{Event, View};
 
 use crate::routing::{Routing, identity_name, pod_calls, route_sets};

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use skep_model::assignment::{AssignmentSet, EndpointRecord, Endpoints, ServiceRecord, Services};
-use skep_model::node::NodeState;
-use skep_model::proxy::EAST_WEST_LABEL;
-use skep_model::service::{Mode, PublishMode, Service};
+use skep_model::networking::traffic::Traffic;
+use skep_model::nodes::node::NodeState;
+use skep_model::routing::proxy::EAST_WEST_LABEL;
+use skep_model::services::service::{Mode, PublishMode, Service};
+use skep_model::services::task::Task;
+use skep_model::services::template::{Context, NodeFacts, expand};
 use skep_model::shared_map::{self, differences, union};
-use skep_model::task::Task;
-use skep_model::template::{Context, NodeFacts, expand};
-use skep_model::traffic::Traffic;
+use skep_model::worker::assignment::{AssignmentSet, EndpointRecord, Endpoints, ServiceRecord, Services};
 use skep_model::{NetworkId, STACK_LABEL};
 use skep_store::{Checkpoint, View};
 
@@ -188,7 +188,7 @@ fn stands_in(view: &View, task: &Task) -> bool {
     if !task.is_becoming_healthy() || task.is_on_probation || view.service(&task.service_id).filter(is_only).is_none() {
         return false;
     }
-    let is_unhealthy = |other: &Task| other.status.error.contains(skep_model::task_error::UNHEALTHY);
+    let is_unhealthy = |other: &Task| other.status.error.contains(skep_model::services::task_error::UNHEALTHY);
     let earlier = || view.tasks_of_service(&task.service_id).filter(|other| other.id != task.id && other.has_run());
     let judged = earlier().filter(|other| other.ran_since.is_some() || is_unhealthy(other));
     !earlier().any(|other| view.is_up(other))

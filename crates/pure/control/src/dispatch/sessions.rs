@@ -15,12 +15,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
-use skep_model::images::HostImages;
-use skep_model::load::LoadReport;
-use skep_model::node::{Node, NodeDescription, NodeState, Role};
-use skep_model::volume::HostVolumes;
-use skep_model::volume::occupancy::HomeNotes;
+use skep_model::data::volume::HostVolumes;
+use skep_model::data::volume::occupancy::HomeNotes;
+use skep_model::nodes::node::{Node, NodeDescription, NodeState, Role};
+use skep_model::routing::load::LoadReport;
+use skep_model::worker::assignment::{AssignmentChange, AssignmentSet, TaskReport};
+use skep_model::worker::images::HostImages;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Event, Object, View};
 

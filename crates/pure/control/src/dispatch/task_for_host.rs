@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use skep_model::priority::{LOW_CPU_SHARES, PREVIEW_OOM_SCORE};
-use skep_model::task::{NEEDS_LABEL, START_SCRIPT_LABEL, Task};
+use skep_model::containers::priority::{LOW_CPU_SHARES, PREVIEW_OOM_SCORE};
+use skep_model::services::task::{NEEDS_LABEL, START_SCRIPT_LABEL, Task};
 use skep_store::View;
 
 use crate::orchestrate::start_order::lasting_gates;

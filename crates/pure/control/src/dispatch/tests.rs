@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use skep_model::certificate::{Certificate, Issuance, Issued, Signer};
-use skep_model::network::{Attachment, Network, NetworkSpec};
-use skep_model::node::NodeState;
-use skep_model::proxy::PURPOSE_LABEL;
+use skep_model::containers::secret::{Secret, SecretBytes};
+use skep_model::networking::network::{Attachment, Network, NetworkSpec};
+use skep_model::nodes::node::NodeState;
 use skep_model::resource::Resource;
-use skep_model::secret::{Secret, SecretBytes};
-use skep_model::service::{EndpointSpec, Mode, NetworkAttachmentConfig, PortConfig, ServiceSpec};
-use skep_model::task::{FileTarget, Placement, SecretReference, TaskState, TaskStatus};
+use skep_model::routing::certificate::{Certificate, Issuance, Issued, Signer};
+use skep_model::routing::proxy::PURPOSE_LABEL;
+use skep_model::services::service::{EndpointSpec, Mode, NetworkAttachmentConfig, PortConfig, ServiceSpec};
+use skep_model::services::task::{FileTarget, Placement, SecretReference, TaskState, TaskStatus};
 use skep_model::{Labels, Meta, NetworkId, NodeId, Timestamp};
 use skep_store::{Batch, Change, Store};
 
@@ -159,7 +159,7 @@ fn traffic_labels_are_sent_to_all_nodes() {
     let mut labels = Labels::new();
     labels.insert("skep.balance.weight".into(), "3".into());
     let node = world.view().node(&node_id("n2")).unwrap().spec.clone();
-    let node = skep_model::node::NodeSpec { labels, ..node };
+    let node = skep_model::nodes::node::NodeSpec { labels, ..node };
     for change in [
         Change::SetServiceSpec { service_id: web.clone(), spec: Box::new(spec) },
         Change::SetNodeSpec { node_id: node_id("n2"), spec: node },

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_model::assignment::AssignmentSet;
-use skep_model::node::Node;
-use skep_model::service::{PublishMode, Service};
-use skep_model::task::{Task, TaskState};
+use skep_model::nodes::node::Node;
+use skep_model::services::service::{PublishMode, Service};
+use skep_model::services::task::{Task, TaskState};
+use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{NetworkId, NodeId, ServiceId};
 use skep_routes::selection;
 use skep_store::{Event, Object, View};

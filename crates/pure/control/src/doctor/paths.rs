@@ -1,8 +1,8 @@
 //! The network diagnosis for hosts behind NAT, and for the tunnel's paths between hosts (ADR 0039).
 
-use skep_model::anywhere::{PathKind, TURN_ON};
-use skep_model::cluster::GOSSIP_PORT;
-use skep_model::doctor::{Finding, PairChecks};
+use skep_model::networking::anywhere::{PathKind, TURN_ON};
+use skep_model::networking::doctor::{Finding, PairChecks};
+use skep_model::nodes::cluster::GOSSIP_PORT;
 
 use super::{ProbedHost, finding, listed};
 use crate::dispatch::LivenessTimeouts;

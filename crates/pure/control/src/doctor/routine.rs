@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::NodeId;
-use skep_model::cluster::GOSSIP_PORT;
-use skep_model::doctor::{Feature, ProbeRequest};
+use skep_model::networking::doctor::{Feature, ProbeRequest};
+use skep_model::nodes::cluster::GOSSIP_PORT;
 use skep_store::View;
 
 use super::{Needs, ProbedHost, listed, pairs};

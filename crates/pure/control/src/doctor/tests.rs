@@ -1,8 +1,8 @@
 //! Tests of the network diagnosis: which findings follow from the hosts' probe results.
 
-use skep_model::anywhere::{PathKind, PeerPath};
-use skep_model::doctor::{Diagnosis, Feature, Finding, ProbeReport};
-use skep_model::service::{EndpointSpec, PortConfig};
+use skep_model::networking::anywhere::{PathKind, PeerPath};
+use skep_model::networking::doctor::{Diagnosis, Feature, Finding, ProbeReport};
+use skep_model::services::service::{EndpointSpec, PortConfig};
 
 use super::{ProbedHost, diagnose, requests};
 use crate::anywhere::tests::{spread_out, turn_on};

@@ -1,9 +1,9 @@
 //! Chooses the advice for a task that has ended, by its error.
 
-use skep_model::explain::Topic;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
+use skep_model::monitoring::explain::Topic;
+use skep_model::services::task_error::{INVALID_MOUNT, NODE_CHANGED, OOM_KILLED, START_FAILED, UNHEALTHY};
 use skep_model::size::format_bytes;
-use skep_model::task_error::{INVALID_MOUNT, NODE_CHANGED, OOM_KILLED, START_FAILED, UNHEALTHY};
 
 use super::ServiceContext;
 use super::place::FREE_SPACE;
@@ -16,7 +16,7 @@ impl ServiceContext<'_> {
     pub(super) fn failure_advice(&self, topic: Topic, error: &str) -> String {
         let name = self.name();
         let image = &self.service.spec.task.container.image;
-        if skep_model::disk::is_named_in(error) {
+        if skep_model::nodes::disk::is_named_in(error) {
             format!("The disk is full. {FREE_SPACE}")
         } else if error == EXIT_0 {
             "Its program ends without an error, and a service starts it again. Run a one-off command as a job \

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::explain::{Explanation, Topic};
-use skep_model::service::Service;
+use skep_model::monitoring::explain::{Explanation, Topic};
+use skep_model::services::service::Service;
 use skep_store::View;
 
 use super::finding;

@@ -1,9 +1,9 @@
 //! Tests of what `explain` says about the nodes that hold a service's volumes.
 
-use skep_model::explain::Explanation;
-use skep_model::node::Availability;
-use skep_model::service::ServiceSpec;
-use skep_model::volume::{Home, MoveFailure, Volume, VolumeStatus};
+use skep_model::data::volume::{Home, MoveFailure, Volume, VolumeStatus};
+use skep_model::monitoring::explain::Explanation;
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::ServiceSpec;
 use skep_store::Change;
 
 use crate::tests::away::volume;

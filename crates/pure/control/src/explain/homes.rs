@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use skep_access::block_copies::nearly_full;
 use skep_model::NodeId;
-use skep_model::explain::{Finding, Topic};
+use skep_model::data::volume::history::DataHistory;
+use skep_model::data::volume::mounts::{self, SCOPE_LABEL};
+use skep_model::data::volume::{Home, Origin, Volume};
+use skep_model::monitoring::explain::{Finding, Topic};
 use skep_model::resource::Stored;
-use skep_model::task::Task;
-use skep_model::volume::history::DataHistory;
-use skep_model::volume::mounts::{self, SCOPE_LABEL};
-use skep_model::volume::{Home, Origin, Volume};
+use skep_model::services::task::Task;
 
 use super::words::{count, hostname, names, span};
 use super::{ServiceContext, finding};

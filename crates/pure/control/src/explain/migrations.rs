@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
-use skep_model::service::{Mode, Service};
-use skep_model::stack::Condition;
+use skep_model::deploys::stack::Condition;
+use skep_model::services::service::{Mode, Service};
 
 use super::ServiceContext;
 use super::words::hosts;

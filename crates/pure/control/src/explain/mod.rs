@@ -31,12 +31,12 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::labels::{self, Object};
-use skep_model::node::Node;
-use skep_model::service::{Mode, Service, UpdateState};
-use skep_model::task::{RestartCondition, Task, TaskState};
-use skep_model::task_error::SUBNET_OVERLAPS;
+use skep_model::monitoring::explain::{Explanation, Finding, Topic};
+use skep_model::nodes::node::Node;
+use skep_model::services::service::{Mode, Service, UpdateState};
+use skep_model::services::task::{RestartCondition, Task, TaskState};
+use skep_model::services::task_error::SUBNET_OVERLAPS;
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::task::{MountKind, Task, TaskState};
-use skep_model::task_error::OOM_KILLED;
-use skep_model::volume::mounts::is_node_scoped;
+use skep_model::data::volume::mounts::is_node_scoped;
+use skep_model::monitoring::explain::{Explanation, Finding, Topic};
+use skep_model::services::task::{MountKind, Task, TaskState};
+use skep_model::services::task_error::OOM_KILLED;
 use skep_store::SlotKey;
 
 use super::advice::EXIT_0;

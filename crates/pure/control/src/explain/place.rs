@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::constraint::Constraint;
-use skep_model::disk;
-use skep_model::explain::{Finding, Topic};
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::service::{Mode, PublishMode};
+use skep_model::monitoring::explain::{Finding, Topic};
+use skep_model::nodes::constraint::Constraint;
+use skep_model::nodes::disk;
+use skep_model::nodes::node::{Availability, Node, NodeState};
+use skep_model::services::service::{Mode, PublishMode};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::size::format_bytes;
-use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};

@@ -1,8 +1,8 @@
 //! Explains pods: which container holds a task back, and which ones were restarted in place.
 
-use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::pod_status::ContainerPhase;
-use skep_model::task::Task;
+use skep_model::monitoring::explain::{Explanation, Finding, Topic};
+use skep_model::services::pod_status::ContainerPhase;
+use skep_model::services::task::Task;
 
 use super::past::{RECENT, REMEMBERED};
 use super::words::{count, hosts, span};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use skep_model::ServiceId;
-use skep_model::explain::{Build, Explanation, Listener, ProbedContainer, TaskProbeReport};
-use skep_model::node::Availability;
-use skep_model::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig, UpdateState, UpdateStatus};
-use skep_model::task::{Mount, Placement};
+use skep_model::monitoring::explain::{Build, Explanation, Listener, ProbedContainer, TaskProbeReport};
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig, UpdateState, UpdateStatus};
+use skep_model::services::task::{Mount, Placement};
 
 use super::probes::{self, Answers};
 use crate::tests::{World, replicas};
@@ -168,7 +168,7 @@ fn a_service_that_is_pinned_to_a_closed_node_keeps_its_constraints() {
     world.availability("n2", Availability::Drain);
     let db = world.create("db", |spec| {
         spec.task.placement = Some(Placement { constraints: vec!["node.hostname==n2".into()], ..Placement::default() });
-        let bind = skep_model::task::MountKind::Bind;
+        let bind = skep_model::services::task::MountKind::Bind;
         spec.task.container.mounts =
             vec![Mount { kind: bind, source: "/srv".into(), target: "/data".into(), ..Mount::default() }];
     });

@@ -9,12 +9,12 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::explain::{
+use skep_model::monitoring::explain::{
     Build, Explanation, Finding, Listener, MAX_PROBED, ProbedContainer, TaskProbeReport, TaskProbeRequest, Topic,
 };
-use skep_model::node::NodeState;
-use skep_model::service::{Protocol, Service};
-use skep_model::task::Task;
+use skep_model::nodes::node::NodeState;
+use skep_model::services::service::{Protocol, Service};
+use skep_model::services::task::Task;
 use skep_store::View;
 
 pub use super::ways::Reach;

@@ -1,7 +1,7 @@
 //! Reports the files that tasks wrote and that a deploy by release 0.2.0 replaced, and says how to get them back.
 
-use skep_model::explain::{Finding, Topic};
-use skep_model::volume::{HostVolumes, ReplacedFiles};
+use skep_model::data::volume::{HostVolumes, ReplacedFiles};
+use skep_model::monitoring::explain::{Finding, Topic};
 
 use super::words::count;
 use super::{ServiceContext, finding};

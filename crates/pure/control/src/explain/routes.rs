@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::certificate::Certificate;
-use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::proxy::HTTP_LABEL;
-use skep_model::service::Service;
+use skep_model::monitoring::explain::{Explanation, Finding, Topic};
+use skep_model::routing::certificate::Certificate;
+use skep_model::routing::proxy::HTTP_LABEL;
+use skep_model::services::service::Service;
 use skep_routes::config::{Config, Router, Traffic};
 use skep_routes::rule::Subject;
 use skep_routes::selection;

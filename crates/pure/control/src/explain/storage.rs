@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use skep_model::explain::{Finding, Topic};
-use skep_model::node::Node;
-use skep_model::storage::{FAILOVER_DELAY_LABEL, Storage};
-use skep_model::task::{MountKind, Task};
-use skep_model::validate::STOP_AFTER_LABEL;
-use skep_model::volume::mounts::is_node_scoped;
+use skep_model::data::volume::mounts::is_node_scoped;
+use skep_model::deploys::validate::STOP_AFTER_LABEL;
+use skep_model::monitoring::explain::{Finding, Topic};
+use skep_model::nodes::node::Node;
+use skep_model::services::storage::{FAILOVER_DELAY_LABEL, Storage};
+use skep_model::services::task::{MountKind, Task};
 
 use super::words::{hostname, list, names, span};
 use super::{ServiceContext, finding};

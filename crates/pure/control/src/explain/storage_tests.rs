@@ -1,8 +1,8 @@
 //! Tests of what `explain` says about a service's data.
 
-use skep_model::explain::Explanation;
-use skep_model::node::Role;
-use skep_model::service::ServiceSpec;
+use skep_model::monitoring::explain::Explanation;
+use skep_model::nodes::node::Role;
+use skep_model::services::service::ServiceSpec;
 use skep_store::Change;
 
 use crate::tests::away::{pin, shared, start_first, volume};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use skep_model::ServiceId;
-use skep_model::explain::{Explanation, Topic};
-use skep_model::node::Availability;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::task::{Placement, ResourceRequirements, Resources, RestartCondition, RestartPolicy};
+use skep_model::monitoring::explain::{Explanation, Topic};
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::task::{Placement, ResourceRequirements, Resources, RestartCondition, RestartPolicy};
 
 use crate::tests::{World, replicas};
 
@@ -149,13 +149,13 @@ fn a_refused_login_is_named_with_the_command_that_replaces_it() {
     world.lead();
     let task = world.tasks(&web).remove(0);
     let error = crate::logins::Logins::default().refusal(&image.parse().unwrap(), "expired");
-    let status = skep_model::task::TaskStatus {
-        state: skep_model::task::TaskState::Rejected,
+    let status = skep_model::services::task::TaskStatus {
+        state: skep_model::services::task::TaskState::Rejected,
         message: "preparing".into(),
         error,
         ..task.status
     };
-    let report = skep_model::assignment::TaskReport { task_id: task.id, status };
+    let report = skep_model::worker::assignment::TaskReport { task_id: task.id, status };
     world.apply(vec![skep_store::Change::SetTaskStatus(vec![report])]);
     let told = explain(&world, &web);
     let finding = told.findings.iter().find(|finding| finding.about == Topic::Image).unwrap();

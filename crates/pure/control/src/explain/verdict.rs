@@ -1,8 +1,8 @@
 //! Explains tasks that run but serve no requests, because the leader's checks or their own health check fail.
 
-use skep_model::explain::{Finding, Topic};
-use skep_model::task::TaskState;
-use skep_model::verdict::{ProofState, SiteFault};
+use skep_model::monitoring::explain::{Finding, Topic};
+use skep_model::monitoring::verdict::{ProofState, SiteFault};
+use skep_model::services::task::TaskState;
 
 use super::{ServiceContext, finding};
 

@@ -6,11 +6,11 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use skep_model::NetworkId;
-use skep_model::anywhere::TURN_ON;
-use skep_model::explain::{Explanation, Topic};
-use skep_model::service::{Protocol, Service};
-use skep_model::task::Task;
-use skep_model::traffic::Traffic;
+use skep_model::monitoring::explain::{Explanation, Topic};
+use skep_model::networking::anywhere::TURN_ON;
+use skep_model::networking::traffic::Traffic;
+use skep_model::services::service::{Protocol, Service};
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use super::words::{count, hosts, names};

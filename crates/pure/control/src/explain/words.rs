@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use skep_model::node::{Node, NodeState};
-use skep_model::task::Task;
+use skep_model::nodes::node::{Node, NodeState};
+use skep_model::services::task::Task;
 pub(super) use skep_model::text::count;
 pub(super) use skep_model::time::in_words as span;
 use skep_store::View;

@@ -1,8 +1,8 @@
 //! Explains the service of a Kubernetes object: its owner, and what its rollout or job waits for.
 
-use skep_model::explain::{Finding, Topic};
-use skep_model::task::{Task, TaskState};
-use skep_model::workload::{JobOutcome, Remains, RolloutPhase, RolloutRules, Workload, WorkloadRules};
+use skep_model::kubernetes::workload::{JobOutcome, Remains, RolloutPhase, RolloutRules, Workload, WorkloadRules};
+use skep_model::monitoring::explain::{Finding, Topic};
+use skep_model::services::task::{Task, TaskState};
 
 use super::words::count;
 use super::{ServiceContext, finding};

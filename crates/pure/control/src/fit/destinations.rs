@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use skep_model::service::Service;
+use skep_model::services::service::Service;
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 

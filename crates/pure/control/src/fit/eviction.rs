@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use skep_model::generic::{GenericResource, GenericStock};
-use skep_model::node::NodeState;
-use skep_model::storage::written_by;
-use skep_model::task::{Task, TaskState};
+use skep_model::nodes::generic::{GenericResource, GenericStock};
+use skep_model::nodes::node::NodeState;
+use skep_model::services::storage::written_by;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 

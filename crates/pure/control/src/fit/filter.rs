@@ -1,9 +1,9 @@
 //! Finds the first of a task's requirements that a node does not meet, in swarmkit's order of filters.
 
-use skep_model::kernel;
-use skep_model::node::{Node, normal_architecture};
-use skep_model::scheduling::TaintEffect;
-use skep_model::task::Platform;
+use skep_model::kubernetes::scheduling::TaintEffect;
+use skep_model::nodes::kernel;
+use skep_model::nodes::node::{Node, normal_architecture};
+use skep_model::services::task::Platform;
 
 use super::node_loads::Load;
 use super::requirements::Requirements;

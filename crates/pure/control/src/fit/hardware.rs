@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use skep_model::container::DeviceRequest;
-use skep_model::node::Node;
-use skep_model::service::PortConfig;
-use skep_model::task::TaskSpec;
+use skep_model::containers::container::DeviceRequest;
+use skep_model::nodes::node::Node;
+use skep_model::services::service::PortConfig;
+use skep_model::services::task::TaskSpec;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hardware {
@@ -57,9 +57,9 @@ impl Hardware {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::container::DeviceMapping;
-    use skep_model::inventory::Inventory;
-    use skep_model::service::{EndpointSpec, Mode, PublishMode, ServiceSpec};
+    use skep_model::containers::container::DeviceMapping;
+    use skep_model::nodes::inventory::Inventory;
+    use skep_model::services::service::{EndpointSpec, Mode, PublishMode, ServiceSpec};
     use skep_store::Change;
 
     use super::*;

@@ -12,9 +12,9 @@ mod topology;
 mod vacancies;
 
 use skep_model::NodeId;
-use skep_model::node::Node;
-use skep_model::service::ServiceSpec;
-use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_model::nodes::node::Node;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{Task, TaskSpec, TaskState};
 use skep_store::{SlotKey, View};
 
 pub(crate) use destinations::Destinations;
@@ -23,7 +23,7 @@ pub(crate) use hardware::Hardware;
 pub(crate) use node_loads::{Load, NodeLoads, ServicePlacement};
 pub(crate) use relations::{Relations, named_service};
 pub(crate) use requirements::Requirements;
-pub(crate) use skep_model::constraint_check::Check;
+pub(crate) use skep_model::nodes::constraint_check::Check;
 pub(crate) use vacancies::{Vacancies, may_move};
 
 /// Whether a node could run tasks of this template at all, whatever else it runs. For global services.

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use skep_model::generic::{GenericResource, GenericStock};
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::scheduling::NodeChoice;
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::claims::VolumeClaim;
+use skep_model::data::volume::claims::VolumeClaim;
+use skep_model::kubernetes::scheduling::NodeChoice;
+use skep_model::nodes::generic::{GenericResource, GenericStock};
+use skep_model::nodes::node::{Availability, Node, NodeState};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{FailureRecord, TasksVersion, View};
 
@@ -43,7 +43,7 @@ impl Load {
         let description = &node.description;
         Self {
             open: node.status.state == NodeState::Ready && node.spec.availability == Availability::Active,
-            is_nearly_full: skep_model::disk::is_nearly_full(node),
+            is_nearly_full: skep_model::nodes::disk::is_nearly_full(node),
             free_nano_cpus: description.nano_cpus,
             free_memory_bytes: description.memory_bytes,
             generic: GenericStock::of(&[description.generic.as_slice(), node.extended_resources()].concat()),
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn only_the_node_whose_tasks_have_changed_is_counted_again() {
         let mut world = World::new(3);
-        world.create("web", |spec| spec.mode = skep_model::service::Mode::Global);
+        world.create("web", |spec| spec.mode = skep_model::services::service::Mode::Global);
         world.settle();
         let before = world.view().revised(Occupancy::of_all);
         world.create("one-more", |_| {});

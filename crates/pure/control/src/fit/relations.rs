@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_model::automation::Policy;
-use skep_model::automation::placement::{OUTSIDE, PlacementRules};
-use skep_model::scheduling::{PriorityClass, SYSTEM_PRIORITIES};
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskState};
+use skep_model::deploys::automation::Policy;
+use skep_model::deploys::automation::placement::{OUTSIDE, PlacementRules};
+use skep_model::kubernetes::scheduling::{PriorityClass, SYSTEM_PRIORITIES};
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Format, View};
 
@@ -64,7 +64,9 @@ fn is_on_one_host(view: &View, service: &Service) -> bool {
     }
     let mut nodes = view.tasks_of_service(&service.id).filter(|task| task.is_live()).map(|task| task.node_id.as_ref());
     let Some((first @ Some(_), second)) = nodes.next().zip(nodes.next()) else { return false };
-    first == second && nodes.all(|node| node == first) && skep_model::overlap::overlap_obstacle(&service.spec).is_none()
+    first == second
+        && nodes.all(|node| node == first)
+        && skep_model::services::overlap::overlap_obstacle(&service.spec).is_none()
 }
 
 impl Relations {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use skep_model::constraint::Constraint;
-use skep_model::constraint_check::Check;
-use skep_model::generic::GenericResource;
-use skep_model::kernel;
-use skep_model::service::{PortConfig, Protocol, PublishMode};
-use skep_model::task::{Mount, Platform, Resources, Task, TaskSpec};
-use skep_model::task_error::LACKS_TEMPLATE;
+use skep_model::nodes::constraint::Constraint;
+use skep_model::nodes::constraint_check::Check;
+use skep_model::nodes::generic::GenericResource;
+use skep_model::nodes::kernel;
+use skep_model::services::service::{PortConfig, Protocol, PublishMode};
+use skep_model::services::task::{Mount, Platform, Resources, Task, TaskSpec};
+use skep_model::services::task_error::LACKS_TEMPLATE;
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 

@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::scheduling::{NodeChoice, Peers, PodAffinity, Scheduling, Spread, TaintEffect};
-use skep_model::task::{Task, TaskSpec};
+use skep_model::kubernetes::scheduling::{NodeChoice, Peers, PodAffinity, Scheduling, Spread, TaintEffect};
+use skep_model::nodes::node::{Availability, Node, NodeState};
+use skep_model::services::task::{Task, TaskSpec};
 use skep_model::{Labels, NodeId, ServiceId};
 use skep_store::View;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use skep_model::ServiceId;
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::service::Service;
-use skep_model::task::Task;
+use skep_model::nodes::node::{Availability, Node, NodeState};
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use super::node_loads::{NodeLoads, ServicePlacement};

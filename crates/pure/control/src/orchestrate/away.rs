@@ -1,9 +1,9 @@
 //! Decides which tasks are not replaced while their node is down. The desired state of such a task stays `running`, so
 //! its host lets it run, and it counts as running again when the node returns.
 
-use skep_model::node::{Availability, NodeState};
-use skep_model::service::Service;
-use skep_model::task::Task;
+use skep_model::nodes::node::{Availability, NodeState};
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 
 use super::ServiceReconciler;
 use crate::census::{is_released, replaces_pods};

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_access::{Caller, Denied, Facts, Intent, admit};
-use skep_model::automation::Feature;
-use skep_model::automation::canary::{Canary, Trial, TrialVerdict};
-use skep_model::load::Comparison;
-use skep_model::service::{Service, UpdateState};
-use skep_model::task::{Task, TaskState};
+use skep_model::deploys::automation::Feature;
+use skep_model::deploys::automation::canary::{Canary, Trial, TrialVerdict};
+use skep_model::monitoring::verdict::ProofState;
+use skep_model::routing::load::Comparison;
+use skep_model::services::service::{Service, UpdateState};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::time::in_words;
-use skep_model::verdict::ProofState;
 use skep_store::{SlotKey, View};
 
 use super::slot::slots;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::automation::Feature;
-use skep_model::automation::cron::{Cron, Overlap, Run, RunState, Timetable};
-use skep_model::node::NodeState;
+use skep_model::deploys::automation::Feature;
+use skep_model::deploys::automation::cron::{Cron, Overlap, Run, RunState, Timetable};
+use skep_model::nodes::node::NodeState;
 use skep_model::schedule::CLOCK_MARGIN;
-use skep_model::service::{Mode, Service};
-use skep_model::task::{Task, TaskState};
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::time::in_words;
 use skep_store::{Change, SlotKey, View};
 

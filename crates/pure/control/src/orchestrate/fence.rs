@@ -13,9 +13,9 @@
 //! margin. What another leader's clock showed at `d` means nothing here, nor does what this one's showed before it was
 //! set. Such a `d` counts as the moment since when this leader's clock can be trusted.
 
-use skep_model::node::NodeState;
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_model::nodes::node::NodeState;
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskSpec, TaskState};
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 

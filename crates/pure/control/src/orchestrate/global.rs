@@ -1,7 +1,7 @@
 //! Global services: one task on every node that fits.
 
-use skep_model::service::Service;
-use skep_model::task::TaskState;
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::SlotKey;
 
 use super::slot::slots;

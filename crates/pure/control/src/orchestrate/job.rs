@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::service::Service;
-use skep_model::task::TaskState;
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::{Change, SlotKey};
 
 use super::slot::{Slot, slots};

@@ -25,12 +25,12 @@ mod workload;
 
 use std::collections::BTreeSet;
 
-use skep_model::automation::cron::Cron;
-use skep_model::automation::scale::Scaling;
-use skep_model::pod::NAME_SUFFIX_LENGTH;
-use skep_model::service::{Mode, Service};
-use skep_model::stack::chores::{OneOffRun, ServiceStop};
-use skep_model::task::{Task, TaskState};
+use skep_model::deploys::automation::cron::Cron;
+use skep_model::deploys::automation::scale::Scaling;
+use skep_model::deploys::stack::chores::{OneOffRun, ServiceStop};
+use skep_model::services::pod::NAME_SUFFIX_LENGTH;
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{ServiceId, TaskId, Timestamp};
 use skep_store::{Change, LookupError, NewTask, SlotKey, View};
 

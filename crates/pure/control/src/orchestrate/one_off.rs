@@ -3,8 +3,8 @@
 //!
 //! The task is never replaced: nobody knows whether its command can run twice.
 
-use skep_model::service::Service;
-use skep_model::stack::chores::RUN_LEASE;
+use skep_model::deploys::stack::chores::RUN_LEASE;
+use skep_model::services::service::Service;
 use skep_store::{Change, SlotKey};
 
 use super::stop::are_open;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskState, TaskStatus};
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState, TaskStatus};
 use skep_model::{ServiceId, Timestamp};
 use skep_store::{Change, SlotKey};
 

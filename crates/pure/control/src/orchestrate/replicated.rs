@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::NodeId;
-use skep_model::service::Service;
-use skep_model::storage::written_by;
-use skep_model::task::TaskState;
+use skep_model::services::service::Service;
+use skep_model::services::storage::written_by;
+use skep_model::services::task::TaskState;
 use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots};

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::service::{Service, UpdateOrder};
-use skep_model::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task, TaskState};
+use skep_model::services::service::{Service, UpdateOrder};
+use skep_model::services::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task, TaskState};
 use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots, version_on_trial};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_model::ServiceId;
-use skep_model::task::{Task, TaskState};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{SlotKey, View};
 
 /// Tasks of one slot, oldest first.

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use skep_model::service::Service;
-use skep_model::stack::{Condition, Gate};
-use skep_model::task::Task;
+use skep_model::deploys::stack::{Condition, Gate};
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 

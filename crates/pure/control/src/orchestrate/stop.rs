@@ -1,10 +1,10 @@
 //! Stops and starts services on request, in the order of their dependencies (ADR 0050).
 
 use skep_model::STACK_LABEL;
-use skep_model::service::Service;
-use skep_model::stack::chores::ServiceStop;
-use skep_model::stack::{Condition, Gate, Outcome, Stack};
-use skep_model::task::TaskState;
+use skep_model::deploys::stack::chores::ServiceStop;
+use skep_model::deploys::stack::{Condition, Gate, Outcome, Stack};
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::View;
 
 use super::{ServiceReconciler, is_over, reap};

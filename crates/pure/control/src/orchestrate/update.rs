@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use skep_access::{Caller, Denied, Facts, Intent, admit};
 use skep_model::Timestamp;
-use skep_model::service::{
+use skep_model::services::service::{
     DEFAULT_UPDATE_MONITOR, FailureAction, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
-use skep_model::storage::written_by;
-use skep_model::task::{Task, TaskState};
+use skep_model::services::storage::written_by;
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{Change, SlotKey, View};
 
 use super::restart::extra_grace;

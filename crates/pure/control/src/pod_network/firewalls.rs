@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use skep_model::kubernetes::pod_identity::NamedPort;
 use skep_model::kubernetes::policies::{AllowedPeers, NetworkPolicy, PodFirewall, PolicyRule, PortSpan};
-use skep_model::pod_identity::NamedPort;
 use skep_model::{Labels, NodeId, STACK_LABEL, TaskId};
 use skep_store::View;
 

@@ -1,11 +1,11 @@
 //! Finds the `LoadBalancer` Service that shares a port with its own pods, which listen on the host's network.
 
 use skep_model::Labels;
+use skep_model::kubernetes::pod_identity::PodIdentity;
 use skep_model::kubernetes::services::ClusterService;
-use skep_model::network::HOST;
-use skep_model::node::Node;
-use skep_model::pod_identity::PodIdentity;
-use skep_model::service::{Protocol, Service};
+use skep_model::networking::network::HOST;
+use skep_model::nodes::node::Node;
+use skep_model::services::service::{Protocol, Service};
 use skep_store::View;
 
 /// Returns the identity and labels of a workload's pods, if they are on the host's network.

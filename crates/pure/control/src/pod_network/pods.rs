@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use skep_model::Labels;
-use skep_model::node::NodeState;
-use skep_model::pod_identity::NamedPort;
-use skep_model::task::Task;
+use skep_model::kubernetes::pod_identity::NamedPort;
+use skep_model::nodes::node::NodeState;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 #[derive(PartialEq)]

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use skep_access::swarm_ports;
 use skep_model::STACK_LABEL;
+use skep_model::admin::settings::KUBERNETES_PORT;
 use skep_model::kubernetes::calls::CallRule;
+use skep_model::kubernetes::pod_identity::PodNaming;
 use skep_model::kubernetes::services::{
     API_SERVICE, ClusterPort, ClusterService, DNS_SERVICE, PortTarget, ResolvedService, ServiceBackend, pod_gateway,
 };
-use skep_model::node::NodeState;
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::{Protocol, Service};
-use skep_model::settings::KUBERNETES_PORT;
-use skep_model::task::TaskState;
+use skep_model::nodes::node::NodeState;
+use skep_model::services::service::{Protocol, Service};
+use skep_model::services::task::TaskState;
 use skep_store::View;
 
 use super::listed::Listed;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::node::Node;
-use skep_model::proxy::{ContainerTarget, RoutedContainer, RoutedService};
+use skep_model::nodes::node::Node;
+use skep_model::routing::proxy::{ContainerTarget, RoutedContainer, RoutedService};
 use skep_model::{NodeId, ServiceId};
 use skep_routes::containers;
 use skep_routes::settings::Settings;

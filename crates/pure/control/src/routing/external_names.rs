@@ -3,8 +3,8 @@
 //! An operator may write the Services behind an admin's route, and the proxy reaches the host and every namespace. So
 //! a name that leaves the Service's namespace counts only if an admin has given it.
 
+use skep_model::kubernetes::route_set::{ApprovedName, RouteBackend, service_of_host};
 use skep_model::kubernetes::services::ClusterService;
-use skep_model::route_set::{ApprovedName, RouteBackend, service_of_host};
 use skep_store::View;
 
 /// Limit of the external names in a row. It also ends circles.

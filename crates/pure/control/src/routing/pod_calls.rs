@@ -9,14 +9,14 @@ use std::sync::Arc;
 use skep_model::kubernetes::calls::{
     CallGuard, CallRoutes, CallRule, GATEWAY_DOMAIN, LOCAL_PODS, NOBODY_DOMAIN, PortRoute, ProxiedPod, account_domain,
 };
-use skep_model::kubernetes::services::{ClusterPort, ClusterService};
-use skep_model::pod_identity::PodIdentity;
-use skep_model::proxy::RoutedService;
-use skep_model::route_set::{
+use skep_model::kubernetes::pod_identity::PodIdentity;
+use skep_model::kubernetes::route_set::{
     BackendProtocol, Entrance, EntranceProtocol, HostMatch, HostRoute, RouteBackend, RouteSet, RouteShare,
 };
-use skep_model::service::Protocol;
-use skep_model::task::Task;
+use skep_model::kubernetes::services::{ClusterPort, ClusterService};
+use skep_model::routing::proxy::RoutedService;
+use skep_model::services::service::Protocol;
+use skep_model::services::task::Task;
 use skep_model::{Labels, SecretId, ServiceId, TaskId};
 use skep_store::View;
 

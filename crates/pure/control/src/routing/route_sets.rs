@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_access::token::digest;
-use skep_model::certificate_request::{AUTHORITY, CHAIN, CertificateIssuer, CertificateRequest, PRIVATE_KEY};
+use skep_model::containers::secret::Secret;
 use skep_model::kubernetes::ObjectName;
 use skep_model::kubernetes::data::DataSet;
-use skep_model::proxy::{HOSTS_LABEL, Purpose, RoutedService};
+use skep_model::kubernetes::route_set::{RouteFilter, RouteSet, SecretFile, password_file};
 use skep_model::resource::{Body, Resource, Stored};
-use skep_model::route_set::{RouteFilter, RouteSet, SecretFile, password_file};
-use skep_model::secret::Secret;
+use skep_model::routing::certificate_request::{AUTHORITY, CHAIN, CertificateIssuer, CertificateRequest, PRIVATE_KEY};
+use skep_model::routing::proxy::{HOSTS_LABEL, Purpose, RoutedService};
 use skep_model::{SecretId, ServiceId};
 use skep_routes::middleware::PLAIN;
 use skep_store::{Event, Object, View};

@@ -1,9 +1,9 @@
 //! Decides when domains pass from one stack's service to another service whose label asks to take them over.
 
 use skep_model::ServiceId;
-use skep_model::proxy::ProxySettings;
-use skep_model::service::Service;
-use skep_model::verdict::TAKE_LABEL;
+use skep_model::monitoring::verdict::TAKE_LABEL;
+use skep_model::routing::proxy::ProxySettings;
+use skep_model::services::service::Service;
 use skep_routes::Files;
 use skep_routes::claims::{self, Claims};
 use skep_routes::settings::Settings;

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::node::{Availability, NodeState};
-use skep_model::task::{Task, TaskState, TaskStatus};
+use skep_model::nodes::node::{Availability, NodeState};
+use skep_model::services::task::{Task, TaskState, TaskStatus};
 use skep_model::{NodeId, ServiceId, TaskId};
 use skep_store::{Change, View};
 
@@ -71,7 +71,7 @@ fn enforce_on(plan: &mut Plan, is_concerned: impl Fn(&NodeId) -> bool) {
             state: TaskState::Rejected,
             at: plan.now(),
             message: "task rejected by constraint enforcer".into(),
-            error: skep_model::task_error::NODE_CHANGED.into(),
+            error: skep_model::services::task_error::NODE_CHANGED.into(),
             ..plan.view().task(&task_id).map(|t| t.status.clone()).unwrap_or_default()
         };
         plan.push(Change::SetTaskState { task_id, status });

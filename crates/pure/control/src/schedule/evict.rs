@@ -1,8 +1,8 @@
 //! Stops a task that a taint or a priority drives off its node.
 
-use skep_model::pod_identity::PodNaming;
-use skep_model::task::{Task, TaskState};
-use skep_model::workload::WorkloadProgress;
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::WorkloadProgress;
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{Change, Format, View};
 
 /// A pod that a user made is marked first, so that it is deleted and gets no successor.

@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use skep_model::task::{MountKind, Task};
+use skep_model::services::task::{MountKind, Task};
 use skep_store::{SlotKey, View};
 
 use crate::fit::{NodeLoads, Refusal, Requirements, ServicePlacement, last_node};

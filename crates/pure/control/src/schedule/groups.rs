@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use skep_model::ServiceId;
-use skep_model::task::Task;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use super::{Outcome, Placer};

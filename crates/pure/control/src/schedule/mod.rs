@@ -22,8 +22,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::generic::GenericResource;
-use skep_model::task::{Task, TaskState};
+use skep_model::nodes::generic::GenericResource;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, View};
 

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::automation::placement::{Moves, TaskMove};
-use skep_model::automation::{AutomationRecord, Feature};
-use skep_model::node::{Node, NodeState};
-use skep_model::overlap::{self, OverlapObstacle};
-use skep_model::service::{Mode, Service, UpdateState};
-use skep_model::task::{Task, TaskState};
+use skep_model::deploys::automation::placement::{Moves, TaskMove};
+use skep_model::deploys::automation::{AutomationRecord, Feature};
+use skep_model::nodes::node::{Node, NodeState};
+use skep_model::services::overlap::{self, OverlapObstacle};
+use skep_model::services::service::{Mode, Service, UpdateState};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{ServiceId, TaskId};
 use skep_store::{Change, NewTask, View};
 

@@ -2,9 +2,9 @@
 //! and fails if its host port is taken.
 
 use skep_model::Timestamp;
-use skep_model::pod_identity::PodNaming;
-use skep_model::scheduling::NODE_NAME_KEY;
-use skep_model::task::{Task, TaskState, TaskStatus};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::scheduling::NODE_NAME_KEY;
+use skep_model::services::task::{Task, TaskState, TaskStatus};
 use skep_store::{Change, View};
 
 use crate::fit::{NodeLoads, Refusal, Requirements};

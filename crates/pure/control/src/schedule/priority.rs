@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::automation::Feature;
-use skep_model::task::Task;
+use skep_model::deploys::automation::Feature;
+use skep_model::services::task::Task;
 use skep_model::{ServiceId, Timestamp};
 use skep_store::{Change, View};
 

@@ -9,8 +9,8 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Bound;
 
-use skep_model::generic::GenericResource;
-use skep_model::node::Node;
+use skep_model::nodes::generic::GenericResource;
+use skep_model::nodes::node::Node;
 
 use crate::fit::{NodeLoads, Requirements, ServicePlacement};
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::node::NodeState;
-use skep_model::scheduling::{Taint, TaintEffect};
-use skep_model::task::{Task, TaskState};
+use skep_model::kubernetes::scheduling::{Taint, TaintEffect};
+use skep_model::nodes::node::NodeState;
+use skep_model::services::task::{Task, TaskState};
 
 use super::evict;
 use crate::plan::Plan;

@@ -1,13 +1,15 @@
 //! Tests of constraints and placement, as small tables.
 
 use proptest::prelude::*;
-use skep_model::generic::GenericResource;
-use skep_model::kernel;
-use skep_model::network::{Network, NetworkSpec};
-use skep_model::node::Availability;
-use skep_model::node::NodeDescription;
-use skep_model::service::{EndpointSpec, Mode, PortConfig, PublishMode, ServiceSpec};
-use skep_model::task::{Mount, Placement, Platform, ResourceRequirements, Resources, TaskState, VolumeOptions};
+use skep_model::networking::network::{Network, NetworkSpec};
+use skep_model::nodes::generic::GenericResource;
+use skep_model::nodes::kernel;
+use skep_model::nodes::node::Availability;
+use skep_model::nodes::node::NodeDescription;
+use skep_model::services::service::{EndpointSpec, Mode, PortConfig, PublishMode, ServiceSpec};
+use skep_model::services::task::{
+    Mount, Placement, Platform, ResourceRequirements, Resources, TaskState, VolumeOptions,
+};
 
 use skep_store::Change;
 
@@ -303,8 +305,10 @@ fn a_node_where_a_service_fails_is_chosen_last() {
     });
     world.settle();
     let web = world.create("web", |s| {
-        s.task.restart =
-            Some(skep_model::task::RestartPolicy { delay: Some(Duration::from_secs(1)), ..Default::default() })
+        s.task.restart = Some(skep_model::services::task::RestartPolicy {
+            delay: Some(Duration::from_secs(1)),
+            ..Default::default()
+        })
     });
     world.settle();
     let mut places = Vec::new();

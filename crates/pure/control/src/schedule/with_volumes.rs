@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use skep_model::NodeId;
 
-use skep_model::node::NodeState;
-use skep_model::task::Task;
-use skep_model::volume::{Home, HostVolumes, Origin, Volume};
+use skep_model::data::volume::{Home, HostVolumes, Origin, Volume};
+use skep_model::nodes::node::NodeState;
+use skep_model::services::task::Task;
 use skep_store::{Change, View};
 
 use super::spread::Candidates;

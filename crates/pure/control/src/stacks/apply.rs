@@ -1,8 +1,8 @@
 //! The main phase of a deploy: writes each service of the revision once its `depends_on` conditions are met. At the end
 //! it removes the services that the revision no longer has.
 
-use skep_model::service::Service;
-use skep_model::stack::{Condition, Content, Failure, Outcome, Revision, Rollout, StackService};
+use skep_model::deploys::stack::{Condition, Content, Failure, Outcome, Revision, Rollout, StackService};
+use skep_model::services::service::Service;
 use skep_store::{Change, View};
 
 use super::Next;

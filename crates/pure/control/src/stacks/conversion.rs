@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::backup::{Restoration, Snapshot};
-use skep_model::stack::{Condition, Conversion, Failure, Revision};
+use skep_model::data::backup::{Restoration, Snapshot};
+use skep_model::deploys::stack::{Condition, Conversion, Failure, Revision};
 use skep_store::View;
 
 use super::Next;

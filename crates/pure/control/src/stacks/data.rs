@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::{BackupRun, JobResult, ReleaseBackup, TargetSlot, Work};
+use skep_model::data::backup::{BackupRun, JobResult, ReleaseBackup, TargetSlot, Work};
+use skep_model::deploys::stack::{DataStep, Failure, Phase, Revision, Rollout, Stack, StackStatus};
 use skep_model::id::base36_25;
 use skep_model::resource::{Owner, Resource, ResourceKey};
-use skep_model::stack::{DataStep, Failure, Phase, Revision, Rollout, Stack, StackStatus};
-use skep_model::task::TaskState;
+use skep_model::services::task::TaskState;
 use skep_store::{Change, View};
 
 use super::lookup::service_of;

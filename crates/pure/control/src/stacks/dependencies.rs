@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::service::Service;
-use skep_model::stack::{Outcome, Revision, Stack};
-use skep_model::task::{Task, TaskState};
-use skep_model::task_error::{OOM_KILLED, START_FAILED};
-use skep_model::volume::database;
+use skep_model::data::volume::database;
+use skep_model::deploys::stack::{Outcome, Revision, Stack};
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
+use skep_model::services::task_error::{OOM_KILLED, START_FAILED};
 use skep_store::View;
 
 use super::lookup::{rollout_of, stack_of};

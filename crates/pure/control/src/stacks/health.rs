@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::automation::canary::Canary;
-use skep_model::node::{Node, NodeState};
-use skep_model::pod_status::Failures;
-use skep_model::service::{FailureAction, Mode, Service, UpdateState};
-use skep_model::stack::{Condition, Failure, Gate, Revision};
-use skep_model::task::{DEFAULT_RESTART_DELAY, Task, TaskState, USUAL_STOP};
+use skep_model::deploys::automation::canary::Canary;
+use skep_model::deploys::stack::{Condition, Failure, Gate, Revision};
+use skep_model::monitoring::verdict::ProofState;
+use skep_model::nodes::node::{Node, NodeState};
+use skep_model::services::pod_status::Failures;
+use skep_model::services::service::{FailureAction, Mode, Service, UpdateState};
+use skep_model::services::task::{DEFAULT_RESTART_DELAY, Task, TaskState, USUAL_STOP};
 use skep_model::time::in_words;
-use skep_model::verdict::ProofState;
 use skep_store::{SlotKey, View};
 
 use super::dependencies::{dependencies_ready_at, may_try_again};

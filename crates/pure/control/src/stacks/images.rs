@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::automation::AutomationRecord;
-use skep_model::automation::images::{ImageStage, ImageWatch};
-use skep_model::images::{HostImages, ImageOrder, pin_of};
-use skep_model::node::Node;
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::deploys::automation::images::{ImageStage, ImageWatch};
+use skep_model::deploys::stack::{Phase, Revision, Stack};
+use skep_model::nodes::node::Node;
 use skep_model::resource::{Owner, Resource};
-use skep_model::stack::{Phase, Revision, Stack};
+use skep_model::worker::images::{HostImages, ImageOrder, pin_of};
 use skep_store::{Change, Event, Object, View};
 
 use self::holdings::Holdings;

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use skep_model::backup::BackupRun;
+use skep_model::data::backup::BackupRun;
+use skep_model::data::volume::{Home, Volume};
+use skep_model::deploys::stack::previews::{self, Preview};
+use skep_model::deploys::stack::{KEPT_REVISIONS, Outcome, Revision, Stack};
 use skep_model::resource::{Resource, Stored};
-use skep_model::stack::previews::{self, Preview};
-use skep_model::stack::{KEPT_REVISIONS, Outcome, Revision, Stack};
-use skep_model::volume::{Home, Volume};
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, View};
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use skep_model::STACK_LABEL;
-use skep_model::service::Service;
-use skep_model::stack::{Content, Origin, Phase, Rollout, Stack};
-use skep_model::task::Task;
+use skep_model::deploys::stack::{Content, Origin, Phase, Rollout, Stack};
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use crate::census::is_migration;

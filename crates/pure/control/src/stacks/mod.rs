@@ -28,9 +28,11 @@ mod tests;
 mod write;
 
 use skep_model::Timestamp;
+use skep_model::deploys::stack::{
+    DataStep, Ended, Failure, Origin, Outcome, Phase, Revision, Rollout, Stack, StackStatus,
+};
+use skep_model::deploys::validate::DEFAULT_UPDATE_DEADLINE;
 use skep_model::resource::Stored;
-use skep_model::stack::{DataStep, Ended, Failure, Origin, Outcome, Phase, Revision, Rollout, Stack, StackStatus};
-use skep_model::validate::DEFAULT_UPDATE_DEADLINE;
 use skep_store::View;
 
 pub(crate) use self::data::stop_other_releases;

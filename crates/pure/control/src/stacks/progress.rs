@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::service::Mode;
-use skep_model::stack::{Condition, Outcome, Phase, Revision, Stack, StackService};
-use skep_model::verdict::ProofState;
+use skep_model::deploys::stack::{Condition, Outcome, Phase, Revision, Stack, StackService};
+use skep_model::monitoring::verdict::ProofState;
+use skep_model::services::service::Mode;
 use skep_store::View;
 
 use super::apply::closed_gates;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::service::{Service, ServiceSpec, UpdateState};
-use skep_model::stack::chores::ServiceStop;
-use skep_model::stack::{Phase, Stack};
-use skep_model::task::{Task, TaskSpec};
-use skep_model::verdict::ProofState;
+use skep_model::deploys::stack::chores::ServiceStop;
+use skep_model::deploys::stack::{Phase, Stack};
+use skep_model::monitoring::verdict::ProofState;
+use skep_model::services::service::{Service, ServiceSpec, UpdateState};
+use skep_model::services::task::{Task, TaskSpec};
 use skep_model::{TaskId, Timestamp};
 use skep_store::{Format, View};
 

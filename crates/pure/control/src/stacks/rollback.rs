@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_model::automation::cron::is_one_off;
-use skep_model::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
-use skep_model::stack::{Condition, Failure, Outcome, Revision, Rollout};
-use skep_model::task::ContainerSpec;
-use skep_model::task::TaskState;
-use skep_model::verdict::ProofState;
-use skep_model::volume::{HostVolumes, Marker};
+use skep_model::data::volume::{HostVolumes, Marker};
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::stack::{Condition, Failure, Outcome, Revision, Rollout};
+use skep_model::monitoring::verdict::ProofState;
+use skep_model::services::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
+use skep_model::services::task::ContainerSpec;
+use skep_model::services::task::TaskState;
 use skep_store::{Change, View};
 
 use super::Next;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::secret::Blob;
-use skep_model::shipped::Shipped;
-use skep_model::stack::{Revision, Stack};
+use skep_model::containers::secret::Blob;
+use skep_model::containers::shipped::Shipped;
+use skep_model::deploys::stack::{Revision, Stack};
 use skep_model::{Labels, STACK_LABEL, Timestamp};
 use skep_store::{Change, View};
 
@@ -75,9 +75,9 @@ fn named_ids(view: &View) -> BTreeSet<&str> {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::secret::{BlobVersion, SecretBytes, VersionOrigin};
-    use skep_model::service::{Service, ServiceSpec};
-    use skep_model::task::SecretReference;
+    use skep_model::containers::secret::{BlobVersion, SecretBytes, VersionOrigin};
+    use skep_model::services::service::{Service, ServiceSpec};
+    use skep_model::services::task::SecretReference;
     use skep_model::{ConfigId, Meta, SecretId, ServiceId};
 
     use super::*;

@@ -7,13 +7,13 @@ mod two_copies;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::backup::{BackupTarget, RecoveryKey, ReleaseBackup, Retention, Target, TargetSlot};
-use skep_model::node::Availability;
+use skep_model::data::backup::{BackupTarget, RecoveryKey, ReleaseBackup, Retention, Target, TargetSlot};
+use skep_model::deploys::stack::plan::{PlannedAction, StackPlan};
+use skep_model::deploys::stack::{Condition, Content, Gate, KEPT_REVISIONS, Source, StackService};
+use skep_model::nodes::node::Availability;
 use skep_model::resource::{ONLY, Owner, Resource, ResourceKey};
-use skep_model::service::{EndpointSpec, Mode, PortConfig, Service, ServiceSpec, UpdateConfig, UpdateOrder};
-use skep_model::stack::plan::{PlannedAction, StackPlan};
-use skep_model::stack::{Condition, Content, Gate, KEPT_REVISIONS, Source, StackService};
-use skep_model::task::{Mount, RestartCondition, RestartPolicy, Task, TaskState};
+use skep_model::services::service::{EndpointSpec, Mode, PortConfig, Service, ServiceSpec, UpdateConfig, UpdateOrder};
+use skep_model::services::task::{Mount, RestartCondition, RestartPolicy, Task, TaskState};
 use skep_model::{STACK_LABEL, TaskId};
 use skep_store::{Batch, Change, Store};
 
@@ -177,7 +177,8 @@ fn a_service_is_created_only_once_its_gates_are_open_and_the_deploy_ends_after_t
 fn a_deploy_that_mends_a_login_is_not_failed_by_the_tasks_that_the_old_one_cost() {
     let with_login = |login: &str| {
         let mut content = content([service("web", "private", &[])]);
-        spec(&mut content, "web").task.container.pull_auth = Some(skep_model::secret::SecretBytes(login.into()));
+        spec(&mut content, "web").task.container.pull_auth =
+            Some(skep_model::containers::secret::SecretBytes(login.into()));
         content
     };
     let mut world = world();

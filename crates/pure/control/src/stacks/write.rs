@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::service::{Protocol, Service, ServiceSpec};
-use skep_model::stack::Content;
-use skep_model::storage::holds_data;
-use skep_model::task::{ContainerSpec, TaskSpec};
+use skep_model::deploys::stack::Content;
+use skep_model::services::service::{Protocol, Service, ServiceSpec};
+use skep_model::services::storage::holds_data;
+use skep_model::services::task::{ContainerSpec, TaskSpec};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, Refused, View};
 

@@ -10,10 +10,10 @@ mod schedules;
 use std::time::Duration;
 
 use skep_access::{Caller, Facts, Intent, admit};
-use skep_model::automation::AutomationRecord;
-use skep_model::load::LoadReport;
-use skep_model::service::ServiceSpec;
-use skep_model::task::TaskState;
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::routing::load::LoadReport;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::TaskState;
 use skep_model::{NodeId, ServiceId};
 use skep_store::Change;
 
@@ -38,7 +38,7 @@ pub(crate) fn swarm(nodes: usize) -> World {
 pub(crate) fn set_labels(spec: &mut ServiceSpec, labels: &str) {
     let pairs = labels.split("; ").filter_map(|label| label.split_once('='));
     spec.labels.extend(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    skep_model::automation::check(spec, &spec.labels).unwrap();
+    skep_model::deploys::automation::check(spec, &spec.labels).unwrap();
 }
 
 impl World {

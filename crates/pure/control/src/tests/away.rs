@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use skep_model::assignment::{Guard, Predecessor};
-use skep_model::node::{Availability, LEFT_THE_SWARM};
+use skep_model::admin::settings::Settings;
+use skep_model::nodes::node::{Availability, LEFT_THE_SWARM};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::service::{Mode, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState};
-use skep_model::settings::Settings;
-use skep_model::task::{Mount, MountKind, Placement, Task, TaskState};
+use skep_model::services::service::{Mode, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState};
+use skep_model::services::task::{Mount, MountKind, Placement, Task, TaskState};
+use skep_model::worker::assignment::{Guard, Predecessor};
 use skep_model::{NodeId, ServiceId};
 use skep_store::Change;
 
@@ -302,7 +302,8 @@ fn a_host_stops_a_writer_only_if_it_is_replaceable_and_the_host_can_tell() {
     let (mut world, _, task) = swarm_with(shared);
     assert!(stops(&world, &task));
     for other in ["n1", "n2", "n3"].into_iter().filter(|name| node_id(name) != node_of(&task)) {
-        world.apply(vec![Change::SetNodeRole { node_id: node_id(other), role: skep_model::node::Role::Manager }]);
+        world
+            .apply(vec![Change::SetNodeRole { node_id: node_id(other), role: skep_model::nodes::node::Role::Manager }]);
     }
     assert!(!stops(&world, &task), "all others are managers");
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use skep_model::node::Availability;
-use skep_model::task::{Placement, TaskState};
+use skep_model::nodes::node::Availability;
+use skep_model::services::task::{Placement, TaskState};
 use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::{Batch, Change};
 

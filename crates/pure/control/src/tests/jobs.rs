@@ -1,7 +1,7 @@
 //! Tests of jobs: each slot or node is completed once per run, and never again without a request.
 
-use skep_model::service::UpdateConfig;
-use skep_model::task::{RestartCondition, RestartPolicy};
+use skep_model::services::service::UpdateConfig;
+use skep_model::services::task::{RestartCondition, RestartPolicy};
 
 use super::*;
 
@@ -88,7 +88,7 @@ fn a_completion_on_a_lost_host_counts_even_if_reported_late() {
     world.apply(down.into_iter().collect());
     world.settle();
     let second = live(&world, &job).into_iter().find(|t| t.id != first.id).unwrap();
-    let status = skep_model::task::TaskStatus { state: TaskState::Complete, ..first.status };
+    let status = skep_model::services::task::TaskStatus { state: TaskState::Complete, ..first.status };
     world.apply(vec![Change::SetTaskStatus(vec![TaskReport { task_id: first.id, status }])]);
     world.kill(second.node_id.unwrap().as_str());
     world.come_up(node.as_str());
@@ -157,9 +157,9 @@ fn a_global_job_runs_once_on_every_node_that_existed() {
     let all = world.create("all", |s| {
         s.mode = Mode::GlobalJob;
         s.task.container.image = "done".into();
-        s.task.placement = Some(skep_model::task::Placement {
+        s.task.placement = Some(skep_model::services::task::Placement {
             constraints: vec!["node.hostname != n3".into()],
-            ..skep_model::task::Placement::default()
+            ..skep_model::services::task::Placement::default()
         });
     });
     world.settle();
@@ -181,8 +181,8 @@ fn unsupported_options_of_jobs_are_refused() {
     let job = job(&mut world, 1, 1, "ok");
     world.update(&job, |s| s.task.force_update += 1);
     let service = world.view().service(&job).unwrap().clone();
-    let status = skep_model::service::UpdateStatus {
-        state: skep_model::service::UpdateState::RollbackStarted,
+    let status = skep_model::services::service::UpdateStatus {
+        state: skep_model::services::service::UpdateState::RollbackStarted,
         started_at: world.now,
         completed_at: None,
         message: String::new(),
@@ -191,6 +191,6 @@ fn unsupported_options_of_jobs_are_refused() {
         .try_apply(Batch::new(world.now, vec![Change::RollbackService { service_id: job, status, automatic: false }]));
     assert!(refused.unwrap_err().to_string().contains("cannot be rolled back"));
     let spec = ServiceSpec { update: Some(UpdateConfig::default()), ..service.spec.clone() };
-    let said = skep_model::validate::service(&spec).unwrap_err().to_string();
+    let said = skep_model::deploys::validate::service(&spec).unwrap_err().to_string();
     assert_eq!(said, "Jobs may not have an update config");
 }

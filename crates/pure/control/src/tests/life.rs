@@ -1,8 +1,10 @@
 //! Tests of services from creation to removal, one scenario each.
 
-use skep_model::node::{Availability, ManagerInfo, NodeSpec};
-use skep_model::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig, UpdateOrder, UpdateState};
-use skep_model::task::{Placement, ResourceRequirements, Resources, RestartCondition, RestartPolicy, TaskStatus};
+use skep_model::nodes::node::{Availability, ManagerInfo, NodeSpec};
+use skep_model::services::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig, UpdateOrder, UpdateState};
+use skep_model::services::task::{
+    Placement, ResourceRequirements, Resources, RestartCondition, RestartPolicy, TaskStatus,
+};
 
 use super::*;
 
@@ -328,7 +330,7 @@ fn a_published_service_has_a_vip_a_port_and_tasks_on_the_mesh() {
     let set = crate::dispatch::assignments(world.view(), &node_id("n2"));
     assert_eq!(set.endpoints.values().filter(|e| e.serving).count(), 2);
     let plan = skep_agent::dataplane::plan(&set, &node_id("n2"), 4789);
-    let backends = &plan.ingress.unwrap().ports[&(skep_model::service::Protocol::Tcp, 8080)];
+    let backends = &plan.ingress.unwrap().ports[&(skep_model::services::service::Protocol::Tcp, 8080)];
     assert_eq!(backends.ring.backends[0].address, world.running(&web)[0].networks[0].address.addr());
 }
 
@@ -380,7 +382,7 @@ fn a_failing_update_pauses_and_can_be_rolled_back() {
     assert_eq!(status.state, UpdateState::Paused);
     assert!(status.message.starts_with("update paused due to failure or early termination of task "));
     assert_eq!(world.running(&web).len(), 2, "the others are left alone");
-    let begin = skep_model::service::UpdateStatus {
+    let begin = skep_model::services::service::UpdateStatus {
         state: UpdateState::RollbackStarted,
         started_at: world.now,
         completed_at: None,

@@ -2,8 +2,8 @@
 //! needs no memory.
 
 use proptest::prelude::*;
-use skep_model::node::Availability;
-use skep_model::service::{EndpointSpec, PortConfig, UpdateConfig, UpdateOrder};
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::{EndpointSpec, PortConfig, UpdateConfig, UpdateOrder};
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! Tests of updates that fail, as tables, with the actions and texts of swarmkit's updater.
 
-use skep_model::service::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
-use skep_model::task::Placement;
-use skep_model::validate::UPDATE_DEADLINE_LABEL;
+use skep_model::deploys::validate::UPDATE_DEADLINE_LABEL;
+use skep_model::services::service::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
+use skep_model::services::task::Placement;
 
 use super::*;
 
@@ -245,7 +245,7 @@ fn an_update_ends_even_if_its_tasks_keep_failing() {
     world.update(&web, |s| {
         s.task.container.image = "bad".into();
         let delay = Some(Duration::from_millis(200));
-        s.task.restart = Some(skep_model::task::RestartPolicy { delay, ..Default::default() });
+        s.task.restart = Some(skep_model::services::task::RestartPolicy { delay, ..Default::default() });
     });
     world.pass(secs(3));
     assert_eq!(running(&world, &web, "ok"), 2);

@@ -34,7 +34,7 @@ fn a_restart_delay_under_a_clock_that_was_ahead_is_over() {
 
 #[test]
 fn a_failure_that_is_dated_in_the_future_is_not_the_last_word_of_its_slot() {
-    use skep_model::task::{RestartCondition, RestartPolicy};
+    use skep_model::services::task::{RestartCondition, RestartPolicy};
     let mut world = World::new(1);
     let right = world.now;
     world.set_clock(right.plus(HALF_A_YEAR));
@@ -51,9 +51,9 @@ fn a_failure_that_is_dated_in_the_future_is_not_the_last_word_of_its_slot() {
 
 #[test]
 fn a_worker_whose_clock_is_ahead_does_not_shorten_the_delay_of_an_update() {
-    use skep_model::assignment::TaskReport;
-    use skep_model::service::UpdateConfig;
-    use skep_model::task::TaskStatus;
+    use skep_model::services::service::UpdateConfig;
+    use skep_model::services::task::TaskStatus;
+    use skep_model::worker::assignment::TaskReport;
     let mut world = World::new(1);
     let web = world.create("web", |spec| {
         replicas(spec, 2);

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_model::network::HOST;
-use skep_model::service::Service;
-use skep_model::stack::Stack;
-use skep_model::verdict::SiteVerdict;
-use skep_model::volume::database::Database;
+use skep_model::data::volume::database::Database;
+use skep_model::deploys::stack::Stack;
+use skep_model::monitoring::verdict::SiteVerdict;
+use skep_model::networking::network::HOST;
+use skep_model::services::service::Service;
 use skep_store::{Format, View};
 
 use super::Sites;

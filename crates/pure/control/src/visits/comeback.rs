@@ -2,10 +2,10 @@
 //! outside a deploy use this answer.
 
 use skep_model::Timestamp;
-use skep_model::overview::StartProof;
-use skep_model::service::Service;
-use skep_model::task::TaskState;
-use skep_model::verdict::ProofState;
+use skep_model::monitoring::overview::StartProof;
+use skep_model::monitoring::verdict::ProofState;
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::View;
 
 use super::Sites;

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::explain::{Finding, Topic};
-use skep_model::service::{Protocol, Service};
-use skep_model::task::Task;
-use skep_model::validate::update_deadline;
-use skep_model::verdict::{
+use skep_model::deploys::validate::update_deadline;
+use skep_model::monitoring::explain::{Finding, Topic};
+use skep_model::monitoring::verdict::{
     CHECK_LABEL, FaultSeverity, FaultSource, PageAnswer, ProofState, ReleaseProof, SiteFault, SiteVerdict,
 };
+use skep_model::services::service::{Protocol, Service};
+use skep_model::services::task::Task;
 use skep_model::{STACK_LABEL, ServiceId, Timestamp};
 use skep_routes::previews::PORT_LABEL;
 use skep_store::{Format, View};

@@ -31,11 +31,13 @@ use self::traffic::Window;
 use crate::stacks::{
     is_going_back, is_restarting, recovery_of, recovery_proof, release_of, restarted_dependencies, rollout_of,
 };
+use skep_model::monitoring::usage::RequestCounts;
+use skep_model::monitoring::verdict::{
+    HostAnswer, HostQuestion, MAX_ASKED_CONTAINERS, PageAnswer, ProofState, SiteVerdict,
+};
 use skep_model::resource::{Owner, Resource};
-use skep_model::service::Service;
-use skep_model::task::Task;
-use skep_model::usage::RequestCounts;
-use skep_model::verdict::{HostAnswer, HostQuestion, MAX_ASKED_CONTAINERS, PageAnswer, ProofState, SiteVerdict};
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{Change, View};
 

@@ -6,10 +6,10 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::explain::Listener;
-use skep_model::service::{Protocol, PublishMode, Service};
-use skep_model::task::Task;
-use skep_model::verdict::{PageAnswer, SiteVerdict, is_server_fault};
+use skep_model::monitoring::explain::Listener;
+use skep_model::monitoring::verdict::{PageAnswer, SiteVerdict, is_server_fault};
+use skep_model::services::service::{Protocol, PublishMode, Service};
+use skep_model::services::task::Task;
 
 use super::backends::ExpectedPorts;
 use super::sites::{Page, Site};

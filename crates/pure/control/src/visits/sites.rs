@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_model::explain::Finding;
-use skep_model::service::{Protocol, Service};
-use skep_model::verdict::SiteCheck;
+use skep_model::monitoring::explain::Finding;
+use skep_model::monitoring::verdict::SiteCheck;
+use skep_model::services::service::{Protocol, Service};
 use skep_model::{NetworkId, ServiceId};
 use skep_routes::config::{Config, Router, Traffic};
 use skep_routes::selection::may_have_routes;

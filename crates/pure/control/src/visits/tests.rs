@@ -1,7 +1,7 @@
 //! Tests of the leader's site checks, in the test swarm of [`crate::tests`], with a clock that the test moves.
 
-use skep_model::proxy::HTTP_LABEL;
-use skep_model::verdict::FaultSeverity::{self, Degraded, Down};
+use skep_model::monitoring::verdict::FaultSeverity::{self, Degraded, Down};
+use skep_model::routing::proxy::HTTP_LABEL;
 use skep_store::{Batch, Format};
 
 use super::*;

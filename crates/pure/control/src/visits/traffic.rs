@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use skep_model::load::{Attempts, Comparison};
-use skep_model::service::ServiceSpec;
+use skep_model::monitoring::usage::RequestCounts;
+use skep_model::monitoring::verdict::{FaultSeverity, FaultSource, SiteFault};
+use skep_model::routing::load::{Attempts, Comparison};
+use skep_model::services::service::ServiceSpec;
 use skep_model::time::in_words;
-use skep_model::usage::RequestCounts;
-use skep_model::verdict::{FaultSeverity, FaultSource, SiteFault};
 use skep_model::{ServiceId, Timestamp};
 
 use super::observations::{PERIOD, RELEASE_PERIOD};

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::claims::VolumeClaim;
-use skep_model::volume::mounts::HomedMount;
-use skep_model::volume::{Home, Origin, Volume, VolumeStatus};
+use skep_model::data::volume::claims::VolumeClaim;
+use skep_model::data::volume::mounts::HomedMount;
+use skep_model::data::volume::{Home, Origin, Volume, VolumeStatus};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, VolumeId};
 use skep_store::View;
 

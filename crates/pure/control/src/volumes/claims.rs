@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::claims::{Backing, VolumeClaim, split_volume_name};
+use skep_model::data::volume::mounts::HomedMount;
 use skep_model::kubernetes::ObjectName;
-use skep_model::task::{Task, TaskSpec, TaskState};
-use skep_model::volume::Volume;
-use skep_model::volume::claims::{Backing, VolumeClaim, split_volume_name};
-use skep_model::volume::mounts::HomedMount;
+use skep_model::services::task::{Task, TaskSpec, TaskState};
 use skep_store::View;
 
 /// Replaces the mounts of claims by those of the volumes that stand for their data.

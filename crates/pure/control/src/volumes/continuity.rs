@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use skep_model::service::Service;
-use skep_model::stack::variables::name_at;
-use skep_model::storage::written_by;
-use skep_model::task::{ContainerSpec, MountKind, Task};
-use skep_model::volume::database::Database;
-use skep_model::volume::history::{DataHistory, Password};
+use skep_model::data::volume::database::Database;
+use skep_model::data::volume::history::{DataHistory, Password};
+use skep_model::deploys::stack::variables::name_at;
+use skep_model::services::service::Service;
+use skep_model::services::storage::written_by;
+use skep_model::services::task::{ContainerSpec, MountKind, Task};
 use skep_store::{Format, View};
 
 /// Limit of the host names in a service's record.
@@ -26,8 +26,9 @@ fn is_of_compose(view: &View, task: &Task) -> bool {
 fn keeps_host_name(view: &View, task: &Task) -> bool {
     let container = &task.spec.container;
     let has_socket = container.mounts.iter().any(|it| it.kind == MountKind::Bind && it.source.ends_with("docker.sock"));
-    let has_name_of_node = task.spec.networks.iter().any(|network| network.target == skep_model::network::HOST)
-        || container.extras.as_ref().is_some_and(|extras| !extras.uts_mode.is_empty());
+    let has_name_of_node =
+        task.spec.networks.iter().any(|network| network.target == skep_model::networking::network::HOST)
+            || container.extras.as_ref().is_some_and(|extras| !extras.uts_mode.is_empty());
     is_of_compose(view, task)
         && container.hostname.is_empty()
         && !has_socket

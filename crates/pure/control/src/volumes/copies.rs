@@ -5,11 +5,11 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use skep_model::NodeId;
-use skep_model::node::Availability;
-use skep_model::task::Task;
-use skep_model::volume::Volume;
-use skep_model::volume::mounts::{self, REPLICAS_LABEL, SCOPE_LABEL, has_several_slots};
-use skep_model::volume::search::{SearchOutcome, is_folder};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::mounts::{self, REPLICAS_LABEL, SCOPE_LABEL, has_several_slots};
+use skep_model::data::volume::search::{SearchOutcome, is_folder};
+use skep_model::nodes::node::Availability;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use super::history::last_writer;

@@ -1,8 +1,8 @@
 //! Builds the order that tells a host what to do with its copy of a replicated volume.
 
 use skep_model::NodeId;
-use skep_model::volume::replication::{CopyOrder, CopyRole, LinkOrder, Pair, PairPhase, ReplicationOrder};
-use skep_model::volume::{ImagePull, Volume, VolumeStatus};
+use skep_model::data::volume::replication::{CopyOrder, CopyRole, LinkOrder, Pair, PairPhase, ReplicationOrder};
+use skep_model::data::volume::{ImagePull, Volume, VolumeStatus};
 
 /// `images` is called for the node of the second copy.
 pub(super) fn order(

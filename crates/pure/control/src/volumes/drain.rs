@@ -1,7 +1,7 @@
 //! Says beforehand what a drain would do with a node's volumes.
 
 use skep_model::NodeId;
-use skep_model::node::Availability;
+use skep_model::nodes::node::Availability;
 use skep_store::{Batch, Change, Store, View};
 
 use super::moves::{Verdict, choose};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skep_model::node::Availability;
+use skep_model::nodes::node::Availability;
 
 use super::drain::plan_drain;
 use super::record::{Record, Records};

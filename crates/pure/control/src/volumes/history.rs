@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::claims::ORDINAL;
+use skep_model::data::volume::history::DataHistory;
+use skep_model::data::volume::mounts;
 use skep_model::resource::Resource;
-use skep_model::service::Service;
-use skep_model::storage::{holds_data, written_by};
-use skep_model::task::{ContainerSpec, MountKind, Task, TaskState};
-use skep_model::volume::Volume;
-use skep_model::volume::claims::ORDINAL;
-use skep_model::volume::history::DataHistory;
-use skep_model::volume::mounts;
+use skep_model::services::service::Service;
+use skep_model::services::storage::{holds_data, written_by};
+use skep_model::services::task::{ContainerSpec, MountKind, Task, TaskState};
 use skep_store::View;
 
 use super::search;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::node::Node;
-use skep_model::storage::data_folder;
-use skep_model::task::Mount;
-use skep_model::volume::mounts::is_within;
-use skep_model::volume::search::SearchOutcome;
-use skep_model::volume::{LocalVolume, Volume};
+use skep_model::data::volume::mounts::is_within;
+use skep_model::data::volume::search::SearchOutcome;
+use skep_model::data::volume::{LocalVolume, Volume};
+use skep_model::nodes::node::Node;
+use skep_model::services::storage::data_folder;
+use skep_model::services::task::Mount;
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 

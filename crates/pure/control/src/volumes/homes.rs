@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::node::NodeState;
-use skep_model::volume::{Home, HostVolumes, LostHome, Origin, SPENT_KEPT, SpentCopy, Volume};
+use skep_model::data::volume::{Home, HostVolumes, LostHome, Origin, SPENT_KEPT, SpentCopy, Volume};
+use skep_model::nodes::node::NodeState;
 use skep_store::{Format, View};
 
 use super::backups::is_being_restored;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::backup::{BackupRun, BackupTarget, JobOrder, RunOrder};
+use skep_model::data::backup::{BackupRun, BackupTarget, JobOrder, RunOrder};
+use skep_model::worker::assignment::AssignmentSet;
 use skep_store::View;
 
 pub(super) fn add_orders(view: &View, node: &NodeId, set: &mut AssignmentSet) {

@@ -2,7 +2,7 @@
 //! epoch), it decides which copy is the real data and which may be a cloned disk.
 
 use skep_model::NodeId;
-use skep_model::volume::Home;
+use skep_model::data::volume::Home;
 use skep_store::View;
 
 use super::record::{Record, is_ready, report, reports};

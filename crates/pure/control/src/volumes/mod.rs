@@ -48,12 +48,12 @@ mod uses;
 mod written_folder;
 
 use skep_model::NodeId;
-use skep_model::backup::JobState;
+use skep_model::data::backup::JobState;
+use skep_model::data::volume::mounts::may_have_homes;
+use skep_model::data::volume::{Home, HostVolumes, MAX_REPORTED, Move, Origin, Volume};
 use skep_model::resource::{Owner, Resource, Stored};
-use skep_model::service::Service;
-use skep_model::task::TaskState;
-use skep_model::volume::mounts::may_have_homes;
-use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Move, Origin, Volume};
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::{Change, Format, View};
 
 pub(crate) use self::adopt::register;

@@ -15,7 +15,7 @@ mod progress;
 
 use std::time::Duration;
 
-use skep_model::volume::{Move, MoveCause, MoveFailure, Phase, SpentCopy};
+use skep_model::data::volume::{Move, MoveCause, MoveFailure, Phase, SpentCopy};
 use skep_model::{NodeId, Timestamp};
 
 pub(super) use self::destination::{Verdict, choose};

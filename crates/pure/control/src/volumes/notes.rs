@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::data::volume::occupancy::HomeNotes;
+use skep_model::data::volume::writers::{HomeNote, TaskWriter};
 use skep_model::resource::Stored;
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::Volume;
-use skep_model::volume::mounts::FOLDER_LABEL;
-use skep_model::volume::occupancy::HomeNotes;
-use skep_model::volume::writers::{HomeNote, TaskWriter};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{Format, View};
 
 use super::record::report;

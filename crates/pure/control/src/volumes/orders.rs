@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::backup::BackupRun;
-use skep_model::resource::{Resource, Stored};
-use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, Task, TaskState};
-use skep_model::volume::{
+use skep_model::data::backup::BackupRun;
+use skep_model::data::volume::{
     Duty, Grant, Home, HostVolumes, ImagePull, Marker, Origin, Standby, StandbyGrant, Volume, VolumeOrder, VolumeStatus,
 };
+use skep_model::resource::{Resource, Stored};
+use skep_model::services::task::{DEFAULT_STOP_GRACE_PERIOD, Task, TaskState};
+use skep_model::worker::assignment::AssignmentSet;
 use skep_store::View;
 
 use super::markers::is_superseded;

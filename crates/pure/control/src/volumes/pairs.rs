@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use skep_access::block_copies::{JOINS_TOLERATED, advice_on_mute_home, copy_of, goes_on_by_itself, is_frozen};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::replication::labels::{Asked, MIN_COPIES_LABEL};
+use skep_model::data::volume::replication::{BlockCopy, DiskState, PORTS, Pair, PairPhase, PairSide};
 use skep_model::resource::Stored;
-use skep_model::volume::Volume;
-use skep_model::volume::replication::labels::{Asked, MIN_COPIES_LABEL};
-use skep_model::volume::replication::{BlockCopy, DiskState, PORTS, Pair, PairPhase, PairSide};
 
 use skep_store::View;
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_access::block_copies::unfit_for_copies;
 use skep_model::NodeId;
-use skep_model::node::Availability;
+use skep_model::data::volume::mounts::SCOPE_LABEL;
+use skep_model::data::volume::{Home, HostVolumes, Volume, VolumeStatus};
+use skep_model::nodes::node::Availability;
 use skep_model::resource::Stored;
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::mounts::SCOPE_LABEL;
-use skep_model::volume::{Home, HostVolumes, Volume, VolumeStatus};
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
 use super::adopt::filled_copies;

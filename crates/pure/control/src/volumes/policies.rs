@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::automation::other_tools;
-use skep_model::backup::policy::DEFAULT_MAX_PAUSE;
-use skep_model::backup::{BackupCommands, Method, Off, Policy, Protection, Retention, TargetSlot};
-use skep_model::service::Service;
-use skep_model::volume::Volume;
+use skep_model::data::backup::policy::DEFAULT_MAX_PAUSE;
+use skep_model::data::backup::{BackupCommands, Method, Off, Policy, Protection, Retention, TargetSlot};
+use skep_model::data::volume::Volume;
+use skep_model::deploys::automation::other_tools;
+use skep_model::services::service::Service;
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::View;
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::node::NodeState;
+use skep_model::data::volume::replication::{Pair, PairPhase, PairSide};
+use skep_model::data::volume::{Home, HostVolumes, Marker, Origin, SpentCopy, Volume, VolumeStatus};
+use skep_model::nodes::node::NodeState;
 use skep_model::resource::{Resource, Stored};
-use skep_model::volume::replication::{Pair, PairPhase, PairSide};
-use skep_model::volume::{Home, HostVolumes, Marker, Origin, SpentCopy, Volume, VolumeStatus};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
@@ -25,7 +25,7 @@ pub(super) struct Records(BTreeMap<String, Record>);
 impl Record {
     /// The reason why it cannot be copied to another node, if it stands for a folder of its host.
     pub(super) fn tie_to_host(&self) -> Option<String> {
-        let (name, folder) = (&self.name, self.spec.labels.get(skep_model::volume::mounts::FOLDER_LABEL)?);
+        let (name, folder) = (&self.name, self.spec.labels.get(skep_model::data::volume::mounts::FOLDER_LABEL)?);
         Some(format!(
             "the folder {folder} stays on its host: copy it yourself, constrain its services to the new node, and run \
              `skep volume forget {name}`"

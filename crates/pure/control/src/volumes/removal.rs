@@ -1,7 +1,7 @@
 //! Keeps the data of a removed volume on its node for a day, so that `skep volume undo` can bring it back.
 
 use skep_model::Timestamp;
-use skep_model::volume::SpentCopy;
+use skep_model::data::volume::SpentCopy;
 use skep_store::View;
 
 use super::record::{Record, report};

@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 
 use skep_model::NodeId;
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::Volume;
-use skep_model::volume::mounts::{self, HomedMount, REPLICAS_LABEL, has_several_slots};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::mounts::{self, HomedMount, REPLICAS_LABEL, has_several_slots};
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
 use super::record::{report, reports};

@@ -14,8 +14,8 @@ mod phases;
 mod seconds;
 
 use skep_access::block_copies::unfit_for_copies;
-use skep_model::volume::Home;
-use skep_model::volume::replication::labels::COPIES_LABEL;
+use skep_model::data::volume::Home;
+use skep_model::data::volume::replication::labels::COPIES_LABEL;
 use skep_store::{Format, View};
 
 use super::folders::Folders;

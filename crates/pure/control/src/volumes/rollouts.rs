@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use skep_model::service::{Service, UpdateState};
-use skep_model::stack::Stack;
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::VolumeStatus;
+use skep_model::data::volume::VolumeStatus;
+use skep_model::deploys::stack::Stack;
+use skep_model::services::service::{Service, UpdateState};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 

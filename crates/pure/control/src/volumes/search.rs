@@ -9,11 +9,11 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use skep_model::Timestamp;
-use skep_model::node::{Node, NodeState};
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::mounts::{self, is_within};
-use skep_model::volume::search::{SearchOutcome, Searches, answer, is_folder};
-use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
+use skep_model::data::volume::mounts::{self, is_within};
+use skep_model::data::volume::search::{SearchOutcome, Searches, answer, is_folder};
+use skep_model::data::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
+use skep_model::nodes::node::{Node, NodeState};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{Change, Format, View};
 
 use super::record::{is_homeless_somewhere, report};

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::task::{MountKind, Task};
-use skep_model::validate::stop_after;
-use skep_model::volume::{Failover, Origin, Standby, Volume};
+use skep_model::data::volume::{Failover, Origin, Standby, Volume};
+use skep_model::deploys::validate::stop_after;
+use skep_model::nodes::node::{Availability, Node, NodeState};
+use skep_model::services::task::{MountKind, Task};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

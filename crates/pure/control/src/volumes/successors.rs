@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use skep_model::service::Service;
-use skep_model::storage::data_folder;
-use skep_model::task::Task;
-use skep_model::volume::Volume;
-use skep_model::volume::mounts::may_have_homes;
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::mounts::may_have_homes;
+use skep_model::services::service::Service;
+use skep_model::services::storage::data_folder;
+use skep_model::services::task::Task;
 use skep_store::{SlotKey, View};
 
 use super::policies;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use skep_model::TaskId;
-use skep_model::service::Service;
-use skep_model::task::Task;
-use skep_model::volume::mounts;
+use skep_model::data::volume::mounts;
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 /// For each volume's name, whether the task writes to it under a name that the other replicas have, too.

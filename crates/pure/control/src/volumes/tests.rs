@@ -14,9 +14,9 @@ mod standbys;
 use std::time::Duration;
 
 use skep_model::ServiceId;
-use skep_model::service::ServiceSpec;
-use skep_model::task::{Mount, Placement, Task};
-use skep_model::volume::{Volume, VolumeStatus};
+use skep_model::data::volume::{Volume, VolumeStatus};
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{Mount, Placement, Task};
 use skep_store::{Batch, Change, Format};
 
 pub(crate) use self::disks::Disk;

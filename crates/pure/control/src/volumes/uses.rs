@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use skep_model::node::{Availability, Node};
+use skep_model::data::volume::mounts::{self, HomedMount, may_have_homes};
+use skep_model::data::volume::{Home, Volume};
+use skep_model::kubernetes::scheduling::TaintEffect;
+use skep_model::nodes::node::{Availability, Node};
 use skep_model::resource::Stored;
-use skep_model::scheduling::TaintEffect;
-use skep_model::service::{Mode, Service};
-use skep_model::task::{Task, TaskSpec, TaskState};
-use skep_model::volume::mounts::{self, HomedMount, may_have_homes};
-use skep_model::volume::{Home, Volume};
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{Task, TaskSpec, TaskState};
 use skep_model::{NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_store::View;
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::mounts::REPLICAS_LABEL;
-use skep_model::volume::search::SearchOutcome;
+use skep_model::data::volume::mounts::REPLICAS_LABEL;
+use skep_model::data::volume::search::SearchOutcome;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

@@ -10,12 +10,12 @@ use serde_json::Value;
 use skep_control::pod_network::Services;
 use skep_kubeapi::Resource;
 use skep_model::ServiceId;
-use skep_model::data_set::DataSet;
+use skep_model::kubernetes::data_set::DataSet;
+use skep_model::kubernetes::route_set::RouteSet;
+use skep_model::kubernetes::workload::PodEdit;
 use skep_model::kubernetes::{Document, ObjectName, WriteCount};
 use skep_model::resource::{self, Owner};
-use skep_model::route_set::RouteSet;
-use skep_model::task::Task;
-use skep_model::workload::PodEdit;
+use skep_model::services::task::Task;
 use skep_store::{Event, Object, View};
 
 use crate::json::Json;

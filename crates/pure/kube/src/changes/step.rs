@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use serde_json::Value;
 use skep_kubeapi::Resource;
-use skep_model::data_set::DataSet;
 use skep_model::kubernetes::Document;
+use skep_model::kubernetes::data_set::DataSet;
 use skep_store::{Event, Object, View};
 
 use super::reach::Reach;

@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 use skep_model::STACK_LABEL;
-use skep_model::data_set::{ROOT_CA_KEY, ROOT_CA_NAME};
-use skep_model::secret::Blob;
+use skep_model::containers::secret::Blob;
+use skep_model::kubernetes::data_set::{ROOT_CA_KEY, ROOT_CA_NAME};
 use skep_store::View;
 
 use crate::kind::Scope;

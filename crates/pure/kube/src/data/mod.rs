@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::data_set::{DataSet, ROOT_CA_NAME};
 use skep_model::kubernetes::ObjectName;
+use skep_model::kubernetes::data_set::{DataSet, ROOT_CA_NAME};
 use skep_model::resource::Stored;
 use skep_store::View;
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use skep_model::automation::Feature;
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::claims::{Backing, VolumeClaim, split_volume_name};
+use skep_model::deploys::automation::Feature;
 use skep_model::kubernetes::ObjectName;
+use skep_model::kubernetes::route_set::RouteSet;
+use skep_model::kubernetes::workload::{JobOutcome, RolloutPhase, WorkloadProgress, WorkloadRules};
 use skep_model::resource::Stored;
-use skep_model::route_set::RouteSet;
-use skep_model::service::Service;
-use skep_model::volume::Volume;
-use skep_model::volume::claims::{Backing, VolumeClaim, split_volume_name};
-use skep_model::workload::{JobOutcome, RolloutPhase, WorkloadProgress, WorkloadRules};
+use skep_model::services::service::Service;
 use skep_store::View;
 
 use super::subject::Subject;

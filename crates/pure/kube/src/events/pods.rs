@@ -3,9 +3,9 @@
 use serde_json::Value;
 use skep_control::volumes::obstacle;
 use skep_model::kubernetes::ObjectName;
-use skep_model::node::NodeState;
-use skep_model::pod_status::{ContainerPhase, Lack};
-use skep_model::task::{Task, TaskState};
+use skep_model::nodes::node::NodeState;
+use skep_model::services::pod_status::{ContainerPhase, Lack};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
 use super::subject::Subject;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use skep_control::pod_network::holders_of_ports;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::services::{ClusterService, host_addresses, service_addresses};
-use skep_model::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST};
+use skep_model::services::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST};
 
 use super::ports::{number, protocol};
 use crate::json::Json;

@@ -6,7 +6,7 @@ use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::policies::{AddressRange, NetworkPolicy, PeerPods, PolicyPort, PolicyRule};
 use skep_model::kubernetes::services::PortTarget;
-use skep_model::task::{ContainerSpec, Task};
+use skep_model::services::task::{ContainerSpec, Task};
 
 use super::ports::{key_of, number, protocol, target};
 use super::service_status::or_none;

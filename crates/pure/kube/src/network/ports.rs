@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_model::kubernetes::services::PortTarget;
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
 
 use crate::json::Json;
 

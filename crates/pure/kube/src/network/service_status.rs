@@ -4,9 +4,9 @@
 use serde_json::{Value, json};
 use skep_control::pod_network::Services;
 use skep_model::kubernetes::ObjectName;
+use skep_model::kubernetes::selector::Selector;
 use skep_model::kubernetes::services::{DNS_SERVICE, PortTarget, ResolvedService, ServiceBackend};
-use skep_model::node::NodeState;
-use skep_model::selector::Selector;
+use skep_model::nodes::node::NodeState;
 use skep_store::View;
 
 use super::exposure::is_own_balancer;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ClusterService, DNS_SERVICE};
-use skep_model::network::HOST;
-use skep_model::service::Protocol;
+use skep_model::networking::network::HOST;
+use skep_model::services::service::Protocol;
 use skep_store::Format;
 use skep_store::View;
 

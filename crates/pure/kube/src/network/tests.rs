@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use skep_control::dispatch::assignments;
 use skep_control::pod_network::Services;
 use skep_model::kubernetes::policies::{AllowedPeers, PodFirewall};
-use skep_model::plan::HostPlan;
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::HostPlan;
 
 use crate::json::Json;
 use crate::names::find_task;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use skep_model::disk;
-use skep_model::node::{Availability, Node, NodeState, normal_architecture};
-use skep_model::node_selection::WELL_KNOWN_LABELS;
-use skep_model::scheduling::Taint;
+use skep_model::kubernetes::scheduling::Taint;
+use skep_model::nodes::disk;
+use skep_model::nodes::node::{Availability, Node, NodeState, normal_architecture};
+use skep_model::services::node_selection::WELL_KNOWN_LABELS;
 use skep_store::View;
 
 use crate::json::Json;

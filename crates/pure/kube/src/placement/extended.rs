@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use skep_kubeapi::{Status, quantity};
-use skep_model::generic::GenericResource;
-use skep_model::node::Node;
+use skep_model::nodes::generic::GenericResource;
+use skep_model::nodes::node::Node;
 use skep_store::View;
 
 use crate::json::Json;

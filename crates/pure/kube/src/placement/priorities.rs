@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::scheduling::{PriorityClass, SYSTEM_PRIORITIES};
+use skep_model::kubernetes::scheduling::{PriorityClass, SYSTEM_PRIORITIES};
 use skep_store::View;
 
 use crate::fields::{Fields, Use};

@@ -4,11 +4,13 @@
 use serde_json::Value;
 use skep_kubeapi::{Status, quantity};
 use skep_model::STACK_LABEL;
-use skep_model::container::{DeviceRequest, HealthConfig};
-use skep_model::extras::Extras;
-use skep_model::pod_setup::{ContainerSetup, PullPolicy};
-use skep_model::reference::Reference;
-use skep_model::task::{AppArmor, ContainerSpec, PodMember, Privileges, ResourceRequirements, Resources, Seccomp};
+use skep_model::containers::container::{DeviceRequest, HealthConfig};
+use skep_model::containers::reference::Reference;
+use skep_model::kubernetes::pod_setup::{ContainerSetup, PullPolicy};
+use skep_model::services::extras::Extras;
+use skep_model::services::task::{
+    AppArmor, ContainerSpec, PodMember, Privileges, ResourceRequirements, Resources, Seccomp,
+};
 
 use super::probes;
 use super::values::{self, number, requested, seconds};
@@ -93,7 +95,8 @@ fn spec(namespace: &str, pod: &Value, given: &Value) -> ContainerSpec {
         privileged: own["privileged"].is_true(),
         pid_mode: mode("hostPID"),
         ipc_mode: mode("hostIPC"),
-        userns_mode: if pod["hostUsers"] == false { skep_model::user_namespace::PRIVATE } else { "" }.to_owned(),
+        userns_mode: if pod["hostUsers"] == false { skep_model::containers::user_namespace::PRIVATE } else { "" }
+            .to_owned(),
         device_requests: gpus(given),
         ..Extras::default()
     };

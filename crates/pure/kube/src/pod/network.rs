@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::POD_NETWORK;
-use skep_model::network::HOST;
-use skep_model::pod_identity::NamedPort;
-use skep_model::service::{
+use skep_model::kubernetes::pod_identity::NamedPort;
+use skep_model::networking::network::HOST;
+use skep_model::services::service::{
     EndpointSpec, NetworkAttachmentConfig, PortConfig, PublishMode, ResolutionMode, ServiceSpec,
 };
-use skep_model::task::DnsConfig;
+use skep_model::services::task::DnsConfig;
 
 use super::values::{containers, number};
 use crate::json::Json;

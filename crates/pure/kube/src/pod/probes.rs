@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
-use skep_model::lifecycle::{Hook, HookAction, Lifecycle, Probe, ProbeProtocol, ProbeTest};
-use skep_model::pod_setup::{MAX_WORD_BYTES, expand};
+use skep_model::kubernetes::pod_setup::{MAX_WORD_BYTES, expand};
+use skep_model::services::lifecycle::{Hook, HookAction, Lifecycle, Probe, ProbeProtocol, ProbeTest};
 
 use super::values::{number, seconds};
 use crate::json::Json;

@@ -3,10 +3,10 @@
 //! replaces no pod.
 
 use serde_json::Value;
-use skep_model::lifecycle::ContainerRole;
-use skep_model::pod_identity::PodIdentity;
-use skep_model::pod_setup::{MessageSource, PodSetup, RunRules, TERMINATION_LOG};
-use skep_model::task::{PodMember, TaskSpec};
+use skep_model::kubernetes::pod_identity::PodIdentity;
+use skep_model::kubernetes::pod_setup::{MessageSource, PodSetup, RunRules, TERMINATION_LOG};
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::task::{PodMember, TaskSpec};
 use skep_store::Format;
 
 use super::values::{absolute, seconds};

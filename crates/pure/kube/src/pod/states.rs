@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use serde_json::{Value, json};
 use skep_model::Timestamp;
-use skep_model::lifecycle::ContainerRole;
-use skep_model::pod_status::{ContainerPhase, ContainerReport, Lack, RunEnd};
-use skep_model::task::{Task, TaskState};
-use skep_model::task_error::{NEVER_PULLED, OOM_KILLED, PULL_FAILED};
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::pod_status::{ContainerPhase, ContainerReport, Lack, RunEnd};
+use skep_model::services::task::{Task, TaskState};
+use skep_model::services::task_error::{NEVER_PULLED, OOM_KILLED, PULL_FAILED};
 
 use crate::meta;
 

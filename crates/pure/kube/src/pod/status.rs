@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use skep_model::Timestamp;
-use skep_model::network::HOST;
-use skep_model::task::{ResourceRequirements, Task, TaskState};
-use skep_model::task_error::{DEADLINE_EXCEEDED, OVER_DISK_LIMIT};
+use skep_model::networking::network::HOST;
+use skep_model::services::task::{ResourceRequirements, Task, TaskState};
+use skep_model::services::task_error::{DEADLINE_EXCEEDED, OVER_DISK_LIMIT};
 use skep_store::View;
 
 use super::states::Container;

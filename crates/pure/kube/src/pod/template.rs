@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::lifecycle::{ContainerRole, Dependency, WaitUntil};
-use skep_model::pod::MAX_CONTAINERS;
-use skep_model::pod_identity::{PodIdentity, PodNaming};
-use skep_model::pod_setup::{DataRef, FsGroup, PodSetup};
-use skep_model::service::ServiceSpec;
-use skep_model::task::{Pod, PodMember, RestartCondition, RestartPolicy};
+use skep_model::kubernetes::pod_identity::{PodIdentity, PodNaming};
+use skep_model::kubernetes::pod_setup::{DataRef, FsGroup, PodSetup};
+use skep_model::services::lifecycle::{ContainerRole, Dependency, WaitUntil};
+use skep_model::services::pod::MAX_CONTAINERS;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{Pod, PodMember, RestartCondition, RestartPolicy};
 
 use super::resources::share_resources;
 use super::values::{account, containers, deadline, number, requested};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use skep_kubeapi::quantity;
+use skep_model::kubernetes::pod_setup::{DataRef, Import, ValueSource, Variable};
 use skep_model::path::clean;
-use skep_model::pod_setup::{DataRef, Import, ValueSource, Variable};
 
 use crate::json::Json;
 

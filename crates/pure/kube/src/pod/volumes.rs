@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 use skep_kubeapi::{Status, quantity};
-use skep_model::data_set::{ROOT_CA_KEY, ROOT_CA_NAME};
-use skep_model::pod_identity::PodNaming;
-use skep_model::pod_setup::{
+use skep_model::kubernetes::data_set::{ROOT_CA_KEY, ROOT_CA_NAME};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::pod_setup::{
     ContainerSetup, DataRef, Folder, FolderMount, HostPathType, Medium, Projection, ValueSource,
 };
-use skep_model::task::{BindOptions, ContainerSpec, Mount, MountKind};
+use skep_model::services::task::{BindOptions, ContainerSpec, Mount, MountKind};
 
 use super::values::{absolute, data_in, downward, number};
 use crate::accounts::check_audience;

@@ -6,10 +6,10 @@
 use serde_json::{Value, json};
 use skep_control::census::is_released;
 use skep_kubeapi::{Status, catalog, quantity};
-use skep_model::automation::scale::Scale;
+use skep_model::deploys::automation::scale::Scale;
 use skep_model::kubernetes::ObjectName;
-use skep_model::service::ServiceSpec;
-use skep_model::workload::{PodMeasure, PodQuota};
+use skep_model::kubernetes::workload::{PodMeasure, PodQuota};
+use skep_model::services::service::ServiceSpec;
 use skep_store::View;
 
 use super::limit_ranges::{RANGES, with_defaults};

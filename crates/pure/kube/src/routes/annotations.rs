@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use skep_model::Labels;
-use skep_model::route_set::{
+use skep_model::kubernetes::route_set::{
     BackendProtocol, HeaderEdits, HostRoute, PathMatch, RouteBackend, RouteFilter, service_of_host,
 };
 use skep_routes::variables;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use skep_model::kubernetes::ObjectName;
-use skep_model::route_set::HostMatch;
+use skep_model::kubernetes::route_set::HostMatch;
 use skep_store::View;
 
 use super::admission;

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
-use skep_model::route_set::RouteSet;
+use skep_model::kubernetes::route_set::RouteSet;
 use skep_store::View;
 
 use super::objects::{Objects, ROUTE_PLURALS, recompile_all};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
-use skep_model::route_set::{Entrance, EntranceProtocol, HostMatch, HostRoute, RouteSet};
+use skep_model::kubernetes::route_set::{Entrance, EntranceProtocol, HostMatch, HostRoute, RouteSet};
 use skep_store::View;
 
 use super::admission::{self, Budget};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
-use skep_model::route_set::{
+use skep_model::kubernetes::route_set::{
     Entrance, EntranceProtocol, HostMatch, HostRoute, PathMatch, RouteBackend, RouteFilter, RouteSet, RouteShare,
     UrlEdit,
 };

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::route_set::{
+use skep_model::kubernetes::route_set::{
     HeaderEdits, HostRoute, PathEdit, PathMatch, RouteBackend, RouteFilter, RouteShare, UrlEdit, ValueMatch,
 };
 use skep_model::time::parse_go_duration;

@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 use skep_control::routing::Routing;
-use skep_model::node::NodeState;
-use skep_model::route_set::RouteSet;
+use skep_model::kubernetes::route_set::RouteSet;
+use skep_model::nodes::node::NodeState;
 use skep_store::View;
 
 /// The controller's name in an IngressClass or a GatewayClass.

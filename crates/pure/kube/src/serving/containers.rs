@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use skep_access::kubernetes::{Action, User, authorize, may_enter};
 use skep_kubeapi::Status;
-use skep_model::pod_status::{ContainerPhase, ContainerReport};
-use skep_model::task::Task;
+use skep_model::services::pod_status::{ContainerPhase, ContainerReport};
+use skep_model::services::task::Task;
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status};
-use skep_model::selector::{LabelRequirement, LabelTest, Selector};
+use skep_model::kubernetes::selector::{LabelRequirement, LabelTest, Selector};
 
 use super::query::Query;
 use crate::selectable::{Selectable, selectable_fields};

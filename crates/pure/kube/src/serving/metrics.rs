@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use skep_kubeapi::{Status, catalog};
 use skep_model::Timestamp;
-use skep_model::usage::Usage;
+use skep_model::monitoring::usage::Usage;
 use skep_store::View;
 
 use super::shape::Shape;

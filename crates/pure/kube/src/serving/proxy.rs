@@ -9,8 +9,8 @@ use skep_control::pod_network::Services;
 use skep_kubeapi::Status;
 use skep_model::NodeId;
 use skep_model::kubernetes::services::{PortTarget, ServiceBackend};
-use skep_model::service::Protocol;
-use skep_model::task::Task;
+use skep_model::services::service::Protocol;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use super::containers::{Errand, Order, container_id, running_position};

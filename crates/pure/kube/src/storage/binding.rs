@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 use skep_kubeapi::{Status, quantity};
 use skep_model::STACK_LABEL;
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::claims::{Backing, VolumeClaim, volume_name};
 use skep_model::kubernetes::ObjectName;
-use skep_model::scheduling::NodeChoice;
-use skep_model::volume::Volume;
-use skep_model::volume::claims::{Backing, VolumeClaim, volume_name};
+use skep_model::kubernetes::scheduling::NodeChoice;
 use skep_store::View;
 
 use super::classes::{self, NO_PROVISIONER, PROVISIONER};

@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::Labels;
+use skep_model::data::volume::claims::{Backing, VolumeClaim};
+use skep_model::data::volume::{Home, Volume};
 use skep_model::resource::Resource;
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::claims::{Backing, VolumeClaim};
-use skep_model::volume::{Home, Volume};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
 use super::binding::{self, class_of, volume_of};

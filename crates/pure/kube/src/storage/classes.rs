@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
+use skep_model::data::volume::claims::{Backing, VolumeClaim, split_volume_name};
 use skep_model::kubernetes::ObjectName;
-use skep_model::volume::claims::{Backing, VolumeClaim, split_volume_name};
 use skep_store::{Format, View};
 
 use super::{CLAIMS, CLASSES};

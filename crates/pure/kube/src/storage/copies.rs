@@ -3,9 +3,9 @@
 use serde_json::Value;
 use skep_kubeapi::{Status, quantity};
 use skep_model::Labels;
-use skep_model::volume::Volume;
-use skep_model::volume::claims::{Backing, VolumeClaim, volume_name};
-use skep_model::volume::replication::labels::{COPIES_LABEL, MAX_BYTES, MIN_BYTES, MIN_COPIES_LABEL, SIZE_LABEL};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::claims::{Backing, VolumeClaim, volume_name};
+use skep_model::data::volume::replication::labels::{COPIES_LABEL, MAX_BYTES, MIN_BYTES, MIN_COPIES_LABEL, SIZE_LABEL};
 
 use super::binding::{class_of, volume_of};
 use super::{CLAIMS, classes};

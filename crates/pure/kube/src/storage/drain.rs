@@ -2,11 +2,11 @@
 
 use skep_control::volumes::plan_drain;
 use skep_model::NodeId;
-use skep_model::node::Availability;
-use skep_model::pod_identity::PodNaming;
+use skep_model::data::volume::{Volume, VolumeStatus};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::nodes::node::Availability;
 use skep_model::resource::{Resource, Stored};
-use skep_model::task::Task;
-use skep_model::volume::{Volume, VolumeStatus};
+use skep_model::services::task::Task;
 use skep_store::{Format, View};
 
 use crate::write::Write;

@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 use skep_kubeapi::Status;
+use skep_model::data::volume::claims::{ORDINAL, split_volume_name, volume_name};
+use skep_model::data::volume_owner::CONFINED_LABEL;
+use skep_model::kubernetes::pod_identity::PodNaming;
 use skep_model::names::is_volume_name;
-use skep_model::pod_identity::PodNaming;
-use skep_model::task::{Mount, TaskSpec, VolumeOptions};
-use skep_model::volume::claims::{ORDINAL, split_volume_name, volume_name};
-use skep_model::volume_owner::CONFINED_LABEL;
+use skep_model::services::task::{Mount, TaskSpec, VolumeOptions};
 use skep_model::{Labels, STACK_LABEL};
 
 use super::{CLAIMS, sources};

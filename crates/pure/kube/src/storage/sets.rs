@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde_json::{Value, json};
+use skep_model::data::volume::claims::{ORDINAL, VolumeClaim};
 use skep_model::kubernetes::ObjectName;
-use skep_model::service::{Mode, Service};
-use skep_model::task::TaskSpec;
-use skep_model::volume::claims::{ORDINAL, VolumeClaim};
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::TaskSpec;
 use skep_store::View;
 
 use super::CLAIMS;

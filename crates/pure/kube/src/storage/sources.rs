@@ -3,8 +3,8 @@
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::Labels;
-use skep_model::scheduling::NodeChoice;
-use skep_model::volume::claims::Backing;
+use skep_model::data::volume::claims::Backing;
+use skep_model::kubernetes::scheduling::NodeChoice;
 
 use crate::json::Json;
 use crate::names::short_hash;

@@ -3,10 +3,10 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::claims::{Backing, VolumeClaim, split_volume_name};
 use skep_model::kubernetes::{ObjectName, WriteCount};
 use skep_model::resource::{ONLY, Resource, Stored};
-use skep_model::volume::Volume;
-use skep_model::volume::claims::{Backing, VolumeClaim, split_volume_name};
 use skep_store::View;
 
 use super::binding::{class_of, reference_to};

@@ -4,7 +4,7 @@
 use serde_json::json;
 use skep_access::kubernetes::User;
 use skep_model::ServiceId;
-use skep_model::service::{Mode, Service, ServiceSpec};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
 use skep_store::Change;
 
 use crate::serving::containers::check_access;

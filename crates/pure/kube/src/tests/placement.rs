@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_access::{Caller, Intent};
 use skep_kubeapi::Status;
-use skep_model::generic::GenericResource;
-use skep_model::node::{NodeMarks, NodeSpec};
+use skep_model::nodes::generic::GenericResource;
+use skep_model::nodes::node::{NodeMarks, NodeSpec};
 use skep_store::Change;
 
 use super::{deployment, plain};

@@ -5,12 +5,12 @@ use std::time::Duration;
 use serde_json::json;
 use skep_agent::spec::values::PodValues;
 use skep_control::dispatch::assignments;
-use skep_model::assignment::TaskReport;
-use skep_model::data_set::DataSet;
-use skep_model::pod_setup::{PodInput, RunValues};
-use skep_model::pod_status::{ContainerPhase, ContainerReport, PodStatus, RunEnd};
-use skep_model::task::{Task, TaskState, TaskStatus};
-use skep_model::task_error::DEADLINE_EXCEEDED;
+use skep_model::kubernetes::data_set::DataSet;
+use skep_model::kubernetes::pod_setup::{PodInput, RunValues};
+use skep_model::services::pod_status::{ContainerPhase, ContainerReport, PodStatus, RunEnd};
+use skep_model::services::task::{Task, TaskState, TaskStatus};
+use skep_model::services::task_error::DEADLINE_EXCEEDED;
+use skep_model::worker::assignment::TaskReport;
 use skep_store::Change;
 
 use crate::json::Json;

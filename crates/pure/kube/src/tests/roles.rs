@@ -7,7 +7,7 @@ use skep_access::kubernetes::{Action, User, account_of_token, authorize, authori
 use skep_access::{Caller, Intent};
 use skep_model::kubernetes::rbac::{AccessRule, RuleSet};
 use skep_model::resource::Resource;
-use skep_model::service::ServiceSpec;
+use skep_model::services::service::ServiceSpec;
 
 use super::{deployment, plain};
 use crate::json::Json;

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 use skep_control::dispatch::Assigner;
 use skep_model::ServiceId;
+use skep_model::data::volume::replication::{CopiesRequest, DrbdSupport};
+use skep_model::data::volume::{Arrival, ArrivalState, Home, HostVolumes, LocalVolume, Origin, Volume, VolumeStatus};
 use skep_model::resource::Resource;
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::task::{Mount, MountKind};
-use skep_model::volume::replication::{CopiesRequest, DrbdSupport};
-use skep_model::volume::{Arrival, ArrivalState, Home, HostVolumes, LocalVolume, Origin, Volume, VolumeStatus};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
+use skep_model::services::task::{Mount, MountKind};
 use skep_store::Change;
 
 use super::placement::{assert_event, budget, edit_node, evict, places, pods_of, required, start, workload};

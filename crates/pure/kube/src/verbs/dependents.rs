@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use skep_model::kubernetes::workload::WatchedOwners;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::Stored;
-use skep_model::workload::WatchedOwners;
 use skep_store::{Format, View};
 
 use crate::json::Json;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use skep_model::kubernetes::ObjectName;
-use skep_model::workload::WatchedOwners;
+use skep_model::kubernetes::workload::WatchedOwners;
 use skep_store::{Format, View};
 
 use super::dependents;

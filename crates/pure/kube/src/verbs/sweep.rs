@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use skep_access::Intent;
 use skep_access::kubernetes::{Action, User};
 use skep_model::Timestamp;
-use skep_model::access::Role;
+use skep_model::admin::access::Role;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_store::View;
 

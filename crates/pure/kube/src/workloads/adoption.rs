@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 use skep_model::kubernetes::ObjectName;
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::storage::written_by;
+use skep_model::services::service::{Mode, Service, ServiceSpec};
+use skep_model::services::storage::written_by;
 use skep_store::{Format, View};
 
 use crate::json::Json;

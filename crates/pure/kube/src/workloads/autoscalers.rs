@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 use skep_kubeapi::{Status, quantity};
 use skep_model::Labels;
-use skep_model::automation::scale;
-use skep_model::automation::scale::{Obstacle, Scaling};
+use skep_model::deploys::automation::scale;
+use skep_model::deploys::automation::scale::{Obstacle, Scaling};
 use skep_model::kubernetes::ObjectName;
-use skep_model::lifecycle::ContainerRole;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::task::TaskSpec;
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::task::TaskSpec;
 use skep_store::View;
 
 use super::cells::{column, number};

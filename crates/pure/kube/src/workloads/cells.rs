@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_model::Timestamp;
-use skep_model::selector::Selector;
+use skep_model::kubernetes::selector::Selector;
 
 use crate::json::Json;
 use crate::kind::Column;

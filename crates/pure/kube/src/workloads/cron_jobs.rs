@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::Labels;
-use skep_model::automation::cron::RunState;
-use skep_model::pod_identity::PodNaming;
+use skep_model::deploys::automation::cron::RunState;
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{JobRules, WorkloadRules};
 use skep_model::schedule::Schedule;
-use skep_model::workload::{JobRules, WorkloadRules};
 use skep_store::View;
 
 use super::cells::column;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use skep_control::census::desired_nodes;
 use skep_kubeapi::Status;
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::{Mode, UpdateConfig, UpdateOrder};
-use skep_model::task::Task;
-use skep_model::workload::{RolloutRules, RolloutStrategy, WorkloadRules};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{RolloutRules, RolloutStrategy, WorkloadRules};
+use skep_model::services::service::{Mode, UpdateConfig, UpdateOrder};
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use super::cells::{column, number};

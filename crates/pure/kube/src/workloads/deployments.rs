@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::UpdateState;
-use skep_model::workload::{RolloutPhase, RolloutRules, RolloutStrategy, WorkloadRules};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{RolloutPhase, RolloutRules, RolloutStrategy, WorkloadRules};
+use skep_model::services::service::UpdateState;
 use skep_store::View;
 
 use super::cells::{column, number};

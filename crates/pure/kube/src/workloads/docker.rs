@@ -8,11 +8,11 @@ use skep_access::{Intent, RegistryAuthFrom};
 use skep_control::census::desired_nodes;
 use skep_kubeapi::{Status, catalog, defaults};
 use skep_model::ServiceId;
-use skep_model::automation::cron::{Cron, Overlap};
+use skep_model::deploys::automation::cron::{Cron, Overlap};
 use skep_model::kubernetes::ObjectName;
-use skep_model::lifecycle::ContainerRole;
-use skep_model::service::{Mode, Service, UpdateOrder};
-use skep_model::task::{Task, TaskSpec};
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::service::{Mode, Service, UpdateOrder};
+use skep_model::services::task::{Task, TaskSpec};
 use skep_store::View;
 
 use super::pod_counts::{PodCounts, StatusOf};

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
+use skep_model::kubernetes::workload::{KeptTemplate, TemplateHistory};
 use skep_model::resource::Resource;
-use skep_model::task::TaskSpec;
-use skep_model::workload::{KeptTemplate, TemplateHistory};
+use skep_model::services::task::TaskSpec;
 use skep_store::View;
 
 use super::cells::{column, number};

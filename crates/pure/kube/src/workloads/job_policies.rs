@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use skep_control::census::is_released;
-use skep_model::pod::JOB_INDEX_LABEL;
-use skep_model::service::ServiceSpec;
-use skep_model::task::TaskState;
-use skep_model::workload::{FailureCause, FailureEffect, FailureRule, JobOutcome, JobRecord, JobRules, WorkloadRules};
+use skep_model::kubernetes::workload::{
+    FailureCause, FailureEffect, FailureRule, JobOutcome, JobRecord, JobRules, WorkloadRules,
+};
+use skep_model::services::pod::JOB_INDEX_LABEL;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::TaskState;
 
 use super::pod_counts::PodCounts;
 use crate::json::Json;

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
 use skep_model::kubernetes::ObjectName;
-use skep_model::pod::{JOB_NAME_LABELS, JOB_UID_LABELS};
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::Mode;
-use skep_model::task::TaskState;
-use skep_model::workload::{JobOutcome, JobRecord, JobRules, WorkloadProgress, WorkloadRules};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{JobOutcome, JobRecord, JobRules, WorkloadProgress, WorkloadRules};
+use skep_model::services::pod::{JOB_NAME_LABELS, JOB_UID_LABELS};
+use skep_model::services::service::Mode;
+use skep_model::services::task::TaskState;
 use skep_store::View;
 
 use super::cells::{column, number};

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::workload::{OrdinalRules, PodEdit, RolloutRules, RolloutStrategy, WorkloadRules};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{OrdinalRules, PodEdit, RolloutRules, RolloutStrategy, WorkloadRules};
+use skep_model::services::service::{Mode, ServiceSpec};
 
 use super::service::Shape;
 use super::{history, service};

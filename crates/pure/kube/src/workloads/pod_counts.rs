@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 use skep_control::census::is_released;
 use skep_model::Timestamp;
-use skep_model::automation::AutomationRecord;
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskState};
-use skep_model::workload::{WorkloadProgress, WorkloadRules};
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::kubernetes::workload::{WorkloadProgress, WorkloadRules};
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
 use super::{adoption, service};

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::workload::PodEdit;
+use skep_model::kubernetes::workload::PodEdit;
 use skep_store::{Format, View};
 
 use super::{docker, release};

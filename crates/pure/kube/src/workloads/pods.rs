@@ -7,11 +7,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
-use skep_model::node::NodeState;
-use skep_model::pod::JOB_INDEX_LABEL;
-use skep_model::pod_identity::PodNaming;
-use skep_model::task::{Task, TaskState};
-use skep_model::workload::{PodEdit, WorkloadProgress};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{PodEdit, WorkloadProgress};
+use skep_model::nodes::node::NodeState;
+use skep_model::services::pod::JOB_INDEX_LABEL;
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{Change, View};
 
 use super::pod_counts::PodCounts;

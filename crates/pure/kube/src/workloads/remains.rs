@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use skep_control::census::is_released;
-use skep_model::automation::{cron, scale};
+use skep_model::deploys::automation::{cron, scale};
 use skep_model::kubernetes::ObjectName;
+use skep_model::kubernetes::workload::{Remains, TemplateHistory, WorkloadRules};
 use skep_model::resource::{Owner, Resource};
-use skep_model::service::{Mode, Service};
-use skep_model::workload::{Remains, TemplateHistory, WorkloadRules};
+use skep_model::services::service::{Mode, Service};
 use skep_store::View;
 
 use crate::json::Json;

@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::Mode;
-use skep_model::workload::{KeptTemplate, RolloutRules, WorkloadRules};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{KeptTemplate, RolloutRules, WorkloadRules};
+use skep_model::services::service::Mode;
 use skep_store::View;
 
 use super::cells::{column, number};

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use skep_kubeapi::{catalog, defaults};
 use skep_model::kubernetes::ObjectName;
-use skep_model::pod::JOB_NAME_LABELS;
-use skep_model::task::Task;
-use skep_model::workload::{JobOutcome, JobRecord};
+use skep_model::kubernetes::workload::{JobOutcome, JobRecord};
+use skep_model::services::pod::JOB_NAME_LABELS;
+use skep_model::services::task::Task;
 use skep_model::{ServiceId, Timestamp};
 use skep_store::{Format, View};
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_control::census::is_released;
 use skep_kubeapi::Status;
+use skep_model::data::volume::mounts::REPLICAS_LABEL;
+use skep_model::data::volume::replication::labels::COPIES_LABEL;
 use skep_model::kubernetes::ObjectName;
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::volume::mounts::REPLICAS_LABEL;
-use skep_model::volume::replication::labels::COPIES_LABEL;
-use skep_model::workload::{PodCount, Remains, RolloutStrategy, Workload, WorkloadRules};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{PodCount, Remains, RolloutStrategy, Workload, WorkloadRules};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
 use skep_model::{STACK_LABEL, labels};
 use skep_store::View;
 

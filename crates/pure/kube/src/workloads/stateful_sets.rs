@@ -3,10 +3,10 @@
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
-use skep_model::pod_identity::PodNaming;
-use skep_model::service::Service;
-use skep_model::task::Task;
-use skep_model::workload::{OrdinalRules, RolloutRules, WorkloadRules};
+use skep_model::kubernetes::pod_identity::PodNaming;
+use skep_model::kubernetes::workload::{OrdinalRules, RolloutRules, WorkloadRules};
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use super::cells::number;

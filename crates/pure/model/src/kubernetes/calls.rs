@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::policies::PodFirewall;
 use crate::Labels;
-use crate::route_set::HostRoute;
-use crate::selector::Selector;
+use crate::kubernetes::route_set::HostRoute;
+use crate::kubernetes::selector::Selector;
 
 /// Policies in this namespace apply to all others.
 pub const ROOT_NAMESPACE: &str = "istio-system";

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 pub use super::address_range::AddressRange;
 use super::services::PortTarget;
-use crate::connectivity::Protocol;
-use crate::selector::Selector;
+use crate::kubernetes::selector::Selector;
+use crate::networking::connectivity::Protocol;
 
 /// The resource is named `NAMESPACE/NAME`. A direction that is `None` is not restricted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,9 +7,9 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use super::address_range::AddressRange;
-use crate::connectivity::Protocol;
-use crate::network::NetworkSpec;
-use crate::pod_identity::NamedPort;
+use crate::kubernetes::pod_identity::NamedPort;
+use crate::networking::connectivity::Protocol;
+use crate::networking::network::NetworkSpec;
 use crate::{Labels, NodeId, TaskId};
 
 /// Name of the overlay that all pods share. It is made when the API is switched on.

@@ -2,39 +2,39 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Account, EndedSession, OpenSession, SessionKey, Token};
-use crate::alerts::{SentAlerts, Silence};
-use crate::anywhere::TunnelKeys;
-use crate::automation::AutomationRecord;
-use crate::backup::{BackupHistory, BackupRun, BackupTarget, Protection, Recovery, ReleaseBackup, RunStatus};
-use crate::certificate::{Certificate, Challenge, Issuance, Signer};
-use crate::certificate_request::{CertificateIssuer, CertificateRequest, IssuerAttempt, RequestProgress};
-use crate::data_set::DataSet;
-use crate::encryption::OverlayEncryption;
-use crate::images::HostImages;
+use crate::admin::access::{Account, EndedSession, OpenSession, SessionKey, Token};
+use crate::admin::quota::{Quota, QuotaStatus};
+use crate::admin::settings::Settings;
+use crate::containers::registry_login::RegistryLogin;
+use crate::data::backup::{BackupHistory, BackupRun, BackupTarget, Protection, Recovery, ReleaseBackup, RunStatus};
+use crate::data::volume::claims::VolumeClaim;
+use crate::data::volume::history::DataHistory;
+use crate::data::volume::{HostVolumes, Volume, VolumeStatus};
+use crate::deploys::automation::AutomationRecord;
+use crate::deploys::stack::chores::{OneOffRun, PulledTags, ServiceStop};
+use crate::deploys::stack::git::{GitSource, GitStatus};
+use crate::deploys::stack::previews::{LeftOutBranches, Preview, PreviewRules, Sleepers};
+use crate::deploys::stack::variables::KeptVariables;
+use crate::deploys::stack::{Revision, Stack, StackStatus};
 use crate::kubernetes::Document;
 use crate::kubernetes::WriteCount;
 use crate::kubernetes::calls::CallRule;
+use crate::kubernetes::data_set::DataSet;
 use crate::kubernetes::policies::NetworkPolicy;
 use crate::kubernetes::rbac::{AccountKey, RoleBinding, RuleSet};
+use crate::kubernetes::route_set::{ApprovedName, RouteSet};
+use crate::kubernetes::scheduling::PriorityClass;
 use crate::kubernetes::services::{ClusterService, FixedBackends};
-use crate::proxy::ProxySettings;
-use crate::quota::{Quota, QuotaStatus};
-use crate::registry_login::RegistryLogin;
-use crate::route_set::{ApprovedName, RouteSet};
-use crate::scheduling::PriorityClass;
-use crate::settings::Settings;
-use crate::signals::Signals;
-use crate::stack::chores::{OneOffRun, PulledTags, ServiceStop};
-use crate::stack::git::{GitSource, GitStatus};
-use crate::stack::previews::{LeftOutBranches, Preview, PreviewRules, Sleepers};
-use crate::stack::variables::KeptVariables;
-use crate::stack::{Revision, Stack, StackStatus};
-use crate::verdict::SiteVerdict;
-use crate::volume::claims::VolumeClaim;
-use crate::volume::history::DataHistory;
-use crate::volume::{HostVolumes, Volume, VolumeStatus};
-use crate::workload::{PodEdit, PodQuota, TemplateHistory, WatchedOwners, WorkloadProgress};
+use crate::kubernetes::workload::{PodEdit, PodQuota, TemplateHistory, WatchedOwners, WorkloadProgress};
+use crate::monitoring::alerts::{SentAlerts, Silence};
+use crate::monitoring::signals::Signals;
+use crate::monitoring::verdict::SiteVerdict;
+use crate::networking::anywhere::TunnelKeys;
+use crate::networking::encryption::OverlayEncryption;
+use crate::routing::certificate::{Certificate, Challenge, Issuance, Signer};
+use crate::routing::certificate_request::{CertificateIssuer, CertificateRequest, IssuerAttempt, RequestProgress};
+use crate::routing::proxy::ProxySettings;
+use crate::worker::images::HostImages;
 
 /// The type of a kind's spec. A line in this file's table implements it.
 pub trait Kind: Clone + 'static {
@@ -149,7 +149,7 @@ kinds! {
     "signals": spec Signals, status (), format 4;
 }
 
-impl crate::backup::TargetSlot {
+impl crate::data::backup::TargetSlot {
     /// Name of its [`BackupTarget`].
     pub fn resource_name(self) -> &'static str {
         if self.is_first() { super::ONLY } else { "second" }

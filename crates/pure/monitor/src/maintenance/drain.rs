@@ -5,11 +5,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_control::volumes::plan_drain;
-use skep_model::node::Node;
-use skep_model::overview::VolumeRow;
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::Volume;
-use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::monitoring::overview::VolumeRow;
+use skep_model::nodes::node::Node;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::View;
 
@@ -54,9 +54,9 @@ pub fn remaining(view: &View, node: &Node, followed: &[ServiceId], now: Timestam
 }
 
 /// A drain waits for the same proof as a restart.
-fn unanswering(view: &View, service: &skep_model::service::Service, now: Timestamp) -> Option<Remainder> {
+fn unanswering(view: &View, service: &skep_model::services::service::Service, now: Timestamp) -> Option<Remainder> {
     let proof = skep_control::visits::start_proof(view, service, now);
-    (proof == skep_model::overview::StartProof::Pending).then(|| Remainder {
+    (proof == skep_model::monitoring::overview::StartProof::Pending).then(|| Remainder {
         name: format!("service {}", service.spec.name),
         state: "runs elsewhere, and does not answer yet".to_owned(),
         service: Some(service.id.clone()),

@@ -1,10 +1,10 @@
 //! Tests of when a drain is complete or stuck, and of the order and preconditions of an upgrade.
 
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
-use skep_model::cluster::Cluster;
-use skep_model::node::{Availability, LEFT_THE_SWARM, Node, NodeDescription, NodeSpec, Reachability, Role};
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::task::{TaskState, TaskStatus};
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Availability, LEFT_THE_SWARM, Node, NodeDescription, NodeSpec, Reachability, Role};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
+use skep_model::services::task::{TaskState, TaskStatus};
 use skep_model::{ClusterId, NodeId, ServiceId, Timestamp};
 use skep_store::{Batch, Change, Store, View};
 

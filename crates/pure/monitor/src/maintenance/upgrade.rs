@@ -1,7 +1,7 @@
 //! Decides the order in which hosts are upgraded, and whether the swarm is well enough to restart a daemon.
 
-use skep_model::node::{Node, NodeState, Reachability, Role};
-use skep_model::overview::Tone;
+use skep_model::monitoring::overview::Tone;
+use skep_model::nodes::node::{Node, NodeState, Reachability, Role};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

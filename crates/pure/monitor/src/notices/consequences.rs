@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use skep_control::stacks::is_healthy;
 use skep_model::Timestamp;
-use skep_model::alerts::Problems;
-use skep_model::service::Service;
-use skep_model::volume::Volume;
+use skep_model::data::volume::Volume;
+use skep_model::monitoring::alerts::Problems;
+use skep_model::services::service::Service;
 use skep_store::View;
 
 use crate::causes::{hosts_of, with_used};

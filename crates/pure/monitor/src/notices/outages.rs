@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::alerts::{Problems, SentAlerts};
+use skep_model::monitoring::alerts::{Problems, SentAlerts};
 
 /// An ended alert waits for the rest of its outage for at most this many delays. With the default, that covers the
 /// five minutes for which a crash loop stays red.

@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use skep_model::disk::{Mark, Space};
-use skep_model::node::Node;
-use skep_model::settings::{ALERTS_DISK_PERCENT, METRICS_ENABLED};
-use skep_model::signals::{Fill, HostSaturation, Pressure};
+use skep_model::admin::settings::{ALERTS_DISK_PERCENT, METRICS_ENABLED};
+use skep_model::monitoring::signals::{Fill, HostSaturation, Pressure};
+use skep_model::nodes::disk::{Mark, Space};
+use skep_model::nodes::node::Node;
 use skep_model::size::format_bytes;
 use skep_model::time::in_words;
 

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::task::Task;
-use skep_model::usage::Usage;
+use skep_model::monitoring::usage::Usage;
+use skep_model::services::task::Task;
 use skep_model::{ServiceId, TaskId};
 use skep_store::View;
 

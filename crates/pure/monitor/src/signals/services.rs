@@ -7,14 +7,14 @@ use std::time::Duration;
 use skep_control::census::{Census, has_crashed, has_ended_with_host};
 use skep_control::stacks::is_forgiven;
 use skep_model::Timestamp;
-use skep_model::automation::cron::RunState;
-use skep_model::service::Service;
-use skep_model::settings::METRICS_ENABLED;
+use skep_model::admin::settings::METRICS_ENABLED;
+use skep_model::deploys::automation::cron::RunState;
+use skep_model::monitoring::usage::RequestCounts;
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::size::format_bytes;
-use skep_model::task::{Task, TaskState};
 use skep_model::text::{nearest, plain};
 use skep_model::time::in_words;
-use skep_model::usage::RequestCounts;
 
 use super::Round;
 use super::hosts::awaited_resource;
@@ -132,7 +132,9 @@ fn is_awaited(round: &Round<'_>, service: &Service) -> bool {
     let Some(stack) = service.spec.labels.get(skep_model::STACK_LABEL) else { return false };
     let revisions = round.view.revisions(stack);
     let mut gates = revisions.iter().flat_map(|it| it.content.services.values()).flat_map(|entry| &entry.gates);
-    gates.any(|gate| gate.service == service.spec.name && gate.condition == skep_model::stack::Condition::Completed)
+    gates.any(|gate| {
+        gate.service == service.spec.name && gate.condition == skep_model::deploys::stack::Condition::Completed
+    })
 }
 
 fn long_run(round: &mut Round<'_>, service: &Service) {

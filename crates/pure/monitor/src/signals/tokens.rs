@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_model::access::Token;
+use skep_model::admin::access::Token;
 
 use super::Round;
 use super::table::TOKEN_ENDING;

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use skep_control::doctor::routine::Results;
 use skep_control::encryption;
-use skep_model::node::{Node, NodeState};
-use skep_model::settings::ALERTS_CHECK_NETWORK;
-use skep_model::signals::{DomainAnswer, host_mark};
+use skep_model::admin::settings::ALERTS_CHECK_NETWORK;
+use skep_model::monitoring::signals::{DomainAnswer, host_mark};
+use skep_model::nodes::node::{Node, NodeState};
 use skep_model::{NodeId, Timestamp};
 use skep_routes::certificates::is_private;
 use skep_store::View;

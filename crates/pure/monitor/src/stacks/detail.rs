@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_control::routing::Routing;
 use skep_model::Timestamp;
-use skep_model::overview::{
+use skep_model::deploys::stack::{Condition, Content, Gate, Stack};
+use skep_model::monitoring::overview::{
     GateRow, MountRow, ServiceRow, StackDetail, StackMember, StackVolume, Tone, VolumeRow, VolumeState,
 };
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::stack::{Condition, Content, Gate, Stack};
-use skep_model::task::{Mount, MountKind};
+use skep_model::services::service::{Service, ServiceSpec};
+use skep_model::services::task::{Mount, MountKind};
 use skep_routes::config::Config;
 use skep_store::View;
 

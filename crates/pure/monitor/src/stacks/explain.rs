@@ -2,8 +2,8 @@
 
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
-use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::stack::{Condition, Stack};
+use skep_model::deploys::stack::{Condition, Stack};
+use skep_model::monitoring::explain::{Explanation, Finding, Topic};
 use skep_store::View;
 
 use super::{revision, service_named};

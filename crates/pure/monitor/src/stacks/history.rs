@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::overview::{HealthState, RevisionRow, Tone};
-use skep_model::stack::plan::{PlannedAction, ServicePlan};
-use skep_model::stack::{Content, Origin, Stack};
+use skep_model::deploys::stack::plan::{PlannedAction, ServicePlan};
+use skep_model::deploys::stack::{Content, Origin, Stack};
+use skep_model::monitoring::overview::{HealthState, RevisionRow, Tone};
 use skep_store::View;
 
 use super::revision;
@@ -23,7 +23,7 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
             Origin::Files => ("files", "deploy from files".to_owned(), ""),
             Origin::Git { commit, subject } => ("git", subject.clone(), commit.as_str()),
             Origin::Rollback { to } => ("rollback", format!("rollback to revision {to}"), ""),
-            Origin::ImageUpdate { image } => ("image update", skep_model::reference::shortened(image), ""),
+            Origin::ImageUpdate { image } => ("image update", skep_model::containers::reference::shortened(image), ""),
             Origin::Rotation { name } => ("rotation", format!("new value of {name}"), ""),
             Origin::Variables { names } => ("variables", format!("change of {}", names.join(", ")), ""),
             Origin::Found => ("found", "the services as they were found".to_owned(), ""),

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use skep_control::census::{Census, Gap, is_rolled_back_job};
 use skep_control::stacks::{ServiceProgress, Step, is_healthy, stopping_tasks};
-use skep_model::automation::canary::Canary;
-use skep_model::backup::ReleaseBackup;
-use skep_model::explain::{Finding, Topic};
-use skep_model::overview::{
+use skep_model::data::backup::ReleaseBackup;
+use skep_model::data::volume::mounts;
+use skep_model::deploys::automation::canary::Canary;
+use skep_model::deploys::stack::{Content, DataStep, Outcome, Phase, Revision, Stack};
+use skep_model::deploys::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_model::monitoring::explain::{Finding, Topic};
+use skep_model::monitoring::overview::{
     DeployEnd, DeployPhase, DeployProgress, DeployStep, FailureReport, HealthState, ProgressRow, Tone,
 };
-use skep_model::service::Service;
-use skep_model::stack::{Content, DataStep, Outcome, Phase, Revision, Stack};
-use skep_model::storage::{COPIED_ONCE, WEB_ROOT};
+use skep_model::monitoring::verdict::{FaultSeverity, FaultSource, ProofState, ReleaseProof};
+use skep_model::services::service::Service;
+use skep_model::services::storage::{COPIED_ONCE, WEB_ROOT};
 use skep_model::time::in_words;
-use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
-use skep_model::verdict::{FaultSeverity, FaultSource, ProofState, ReleaseProof};
-use skep_model::volume::mounts;
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
@@ -193,7 +193,7 @@ fn finishing(view: &View, service: &Service) -> Option<String> {
 fn awaited_old_task(view: &View, service: &Service, now: Timestamp) -> Option<String> {
     let old = stopping_tasks(view, service).find(|task| now.since(task.meta.updated_at) >= SLOW_START)?;
     view.tasks_of_service(&service.id).find(|task| task.is_live() && task.replaces.as_ref() == Some(&old.id))?;
-    let reason = match skep_model::overlap::overlap_obstacle(&service.spec) {
+    let reason = match skep_model::services::overlap::overlap_obstacle(&service.spec) {
         Some(overlap_obstacle) => format!("the service {}", overlap_obstacle.phrase()),
         None => "the order of its updates is stop-first".to_owned(),
     };

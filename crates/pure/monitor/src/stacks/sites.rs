@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use skep_model::overview::RouteRow;
+use skep_model::monitoring::overview::RouteRow;
 use skep_routes::config::{Config, Router};
 use skep_store::View;
 

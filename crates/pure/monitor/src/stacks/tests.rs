@@ -1,12 +1,14 @@
 //! Tests of how stacks are described: their state in lists, the exit codes of a deploy, and their history.
 
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
-use skep_model::access::{Role, Token};
-use skep_model::cluster::Cluster;
+use skep_model::admin::access::{Role, Token};
+use skep_model::deploys::stack::git::{GitDeployRequest, GitIdentity, GitStatus};
+use skep_model::deploys::stack::{
+    Condition, Ended, Failure, Origin, Outcome, Phase, Rollout, StackService, StackStatus,
+};
+use skep_model::nodes::cluster::Cluster;
 use skep_model::resource::Resource;
-use skep_model::service::{Mode, ServiceSpec, UpdateState, UpdateStatus};
-use skep_model::stack::git::{GitDeployRequest, GitIdentity, GitStatus};
-use skep_model::stack::{Condition, Ended, Failure, Origin, Outcome, Phase, Rollout, StackService, StackStatus};
+use skep_model::services::service::{Mode, ServiceSpec, UpdateState, UpdateStatus};
 use skep_model::{ClusterId, STACK_LABEL, ServiceId};
 use skep_store::{Batch, Change, Store};
 

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::overview::Tone;
-use skep_model::task::{Task, TaskState};
+use skep_model::monitoring::overview::Tone;
+use skep_model::services::task::{Task, TaskState};
 
 use skep_control::census::has_crashed;
-use skep_model::task_error::{OOM_KILLED, START_FAILED, SUPERVISOR_DIED, UNHEALTHY};
-use skep_model::timeline::{EntryKind, TimelineEntry};
+use skep_model::monitoring::timeline::{EntryKind, TimelineEntry};
+use skep_model::services::task_error::{OOM_KILLED, START_FAILED, SUPERVISOR_DIED, UNHEALTHY};
 use skep_model::{STACK_LABEL, ServiceId, Timestamp};
 use skep_store::{Event, Object, View};
 
@@ -98,7 +98,8 @@ fn failures(view: &View, old: &Task, new: &Task) -> Option<(u64, String)> {
     let has_failed = view
         .service(&new.service_id)
         .map_or(status.state.is_failure(), |service| has_crashed(&view.effective(service), new));
-    let is_stopped_now = status.state == skep_model::task::TaskState::Shutdown && !old.status.state.is_terminal();
+    let is_stopped_now =
+        status.state == skep_model::services::task::TaskState::Shutdown && !old.status.state.is_terminal();
     if is_stopped_now && view.one_off_run(&new.service_id).is_some() {
         return Some((1, "was stopped before its end, and is not repeated".to_owned()));
     }

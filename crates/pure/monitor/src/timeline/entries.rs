@@ -1,17 +1,17 @@
 //! Turns changes of the state, lines of the audit log, builds and alerts into timeline entries.
 
-use skep_model::alerts::Problems;
-use skep_model::backup::{BackupRun, JobResult, SWARM_STATE, Work};
-use skep_model::check::CheckFailure;
-use skep_model::node::NodeDescription;
-use skep_model::overview::Tone;
+use skep_model::data::backup::{BackupRun, JobResult, SWARM_STATE, Work};
+use skep_model::data::volume::Volume;
+use skep_model::deploys::stack::{Origin, Revision, Stack};
+use skep_model::monitoring::alerts::Problems;
+use skep_model::monitoring::overview::Tone;
+use skep_model::monitoring::timeline::{EntryKind, TimelineEntry};
+use skep_model::monitoring::verdict::{FaultSeverity, SiteVerdict};
+use skep_model::nodes::node::NodeDescription;
 use skep_model::resource::{Kind, Resource, Stored};
-use skep_model::stack::{Origin, Revision, Stack};
-use skep_model::task::{Task, TaskState};
+use skep_model::services::check::CheckFailure;
+use skep_model::services::task::{Task, TaskState};
 use skep_model::text::plain;
-use skep_model::timeline::{EntryKind, TimelineEntry};
-use skep_model::verdict::{FaultSeverity, SiteVerdict};
-use skep_model::volume::Volume;
 use skep_model::{Labels, Timestamp};
 use skep_store::{Event, Object, View};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::access::Role;
-use skep_model::timeline::{EntryKind, TimelineEntry};
+use skep_model::admin::access::Role;
+use skep_model::monitoring::timeline::{EntryKind, TimelineEntry};
 
 #[derive(Clone, Debug)]
 pub struct Query {

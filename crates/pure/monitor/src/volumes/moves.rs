@@ -1,9 +1,9 @@
 //! Describes the move of a volume.
 
-use skep_model::overview::{FailedMove, MoveRow};
+use skep_model::data::volume::{ArrivalState, MoveCause, MoveFailure, Volume};
+use skep_model::monitoring::overview::{FailedMove, MoveRow};
 use skep_model::resource::Stored;
 use skep_model::size::format_bytes;
-use skep_model::volume::{ArrivalState, MoveCause, MoveFailure, Volume};
 use skep_store::View;
 
 use super::replication::copied_bytes;

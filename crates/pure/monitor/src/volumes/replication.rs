@@ -5,11 +5,11 @@ use std::time::Duration;
 use skep_access::block_copies::{copy_of, device_of, goes_on_by_itself, is_frozen, nearly_full};
 use skep_control::volumes::reason_to_wait;
 use skep_model::Timestamp;
-use skep_model::node::NodeState;
-use skep_model::overview::{BlockCopyRow, BlockCopyState, ReplicationRow, ReplicationState, TakeoverRow};
+use skep_model::data::volume::replication::{Conversion, DiskState, Pair, PairPhase, PairSide, PeerLink};
+use skep_model::data::volume::{ArrivalState, Volume};
+use skep_model::monitoring::overview::{BlockCopyRow, BlockCopyState, ReplicationRow, ReplicationState, TakeoverRow};
+use skep_model::nodes::node::NodeState;
 use skep_model::resource::Stored;
-use skep_model::volume::replication::{Conversion, DiskState, Pair, PairPhase, PairSide, PeerLink};
-use skep_model::volume::{ArrivalState, Volume};
 use skep_store::View;
 
 use crate::rows::{hostname, report};

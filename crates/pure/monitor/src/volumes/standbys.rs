@@ -1,11 +1,11 @@
 //! Describes the standby of a volume, and its last automatic promotion.
 
 use skep_model::Timestamp;
-use skep_model::node::NodeState;
-use skep_model::overview::{FailoverRow, StandbyRow};
+use skep_model::data::volume::{Failover, Volume};
+use skep_model::monitoring::overview::{FailoverRow, StandbyRow};
+use skep_model::nodes::node::NodeState;
 use skep_model::resource::Stored;
 use skep_model::time::in_words;
-use skep_model::volume::{Failover, Volume};
 use skep_store::View;
 
 use crate::rows::{hostname, report, time};

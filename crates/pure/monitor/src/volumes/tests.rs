@@ -6,12 +6,12 @@ mod two_copies;
 use std::time::Duration;
 
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
-use skep_model::cluster::Cluster;
-use skep_model::node::{Availability, NodeDescription, Role};
+use skep_model::data::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, SetAsideCopy};
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Availability, NodeDescription, Role};
 use skep_model::resource::Resource;
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::task::Mount;
-use skep_model::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, SetAsideCopy};
+use skep_model::services::service::{Service, ServiceSpec};
+use skep_model::services::task::Mount;
 use skep_model::{ClusterId, ServiceId};
 use skep_store::{Batch, Change, Store};
 

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::anywhere::{HostNumber, PathPlan, PeerPath, TunnelHost};
-use skep_model::network::NetworkKeys;
+use skep_model::networking::anywhere::{HostNumber, PathPlan, PeerPath, TunnelHost};
+use skep_model::networking::network::NetworkKeys;
 
 use crate::{Message, Paths, TICK};
 

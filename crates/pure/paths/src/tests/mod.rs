@@ -5,7 +5,7 @@ mod internet;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use skep_model::anywhere::PathKind;
+use skep_model::networking::anywhere::PathKind;
 
 use self::internet::Place::{self, Home, Manager, NoUdp, Public, Random};
 use self::internet::{Internet, PORT, number};

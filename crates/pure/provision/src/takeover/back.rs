@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use skep_model::extras::volumes::SLOT_SUFFIX;
 use skep_model::path::clean;
+use skep_model::services::extras::volumes::SLOT_SUFFIX;
 
 use super::types::{HostPlan, Place, Plan, Record, Stage, Transfer};
 use crate::json::{items, name, text};

@@ -2,7 +2,7 @@
 //! without its image.
 
 use serde_json::{Value, json};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use super::types::{HostPlan, HostSurvey, Survey};
 use super::volumes;

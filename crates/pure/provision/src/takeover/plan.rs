@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use skep_model::Labels;
-use skep_model::extras::volumes::{is_generated_name, successor};
+use skep_model::services::extras::volumes::{is_generated_name, successor};
 
 use super::types::{HostPlan, HostSurvey, Object, Plan, Survey};
 use super::{images, services, volumes};

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use skep_model::STACK_LABEL;
-use skep_model::extras::volumes::is_generated_name;
-use skep_model::other_proxy::OtherProxy;
-use skep_model::service::{JOB_COMPLETED_LABEL, KEPT_CONSTRAINTS_LABEL};
-use skep_model::storage::{is_system_path, is_within};
-use skep_model::task::ContainerSpec;
-use skep_model::volume::database;
-use skep_model::volume::mounts::{LEAVE_LABEL, REPLICAS_LABEL};
+use skep_model::data::volume::database;
+use skep_model::data::volume::mounts::{LEAVE_LABEL, REPLICAS_LABEL};
+use skep_model::routing::other_proxy::OtherProxy;
+use skep_model::services::extras::volumes::is_generated_name;
+use skep_model::services::service::{JOB_COMPLETED_LABEL, KEPT_CONSTRAINTS_LABEL};
+use skep_model::services::storage::{is_system_path, is_within};
+use skep_model::services::task::ContainerSpec;
 
 use super::types::{HostPlan, Object, Plan, Survey};
 use super::volumes;

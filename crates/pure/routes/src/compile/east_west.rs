@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::kubernetes::calls::{LOCAL_PODS, POD_PEER_PORT};
-use skep_model::proxy::{EAST_WEST_LABEL, PEER_PORT, RoutedService, identity_domain};
-use skep_model::traffic;
+use skep_model::networking::traffic;
+use skep_model::routing::proxy::{EAST_WEST_LABEL, PEER_PORT, RoutedService, identity_domain};
 
 use super::Compiler;
 use super::routers::router;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::proxy::RoutedService;
-use skep_model::route_set::{RouteBackend, RouteFilter, password_file};
+use skep_model::kubernetes::route_set::{RouteBackend, RouteFilter, password_file};
+use skep_model::routing::proxy::RoutedService;
 
 use super::Compiler;
 use super::services::server_of;

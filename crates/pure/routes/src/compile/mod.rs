@@ -18,8 +18,8 @@ use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use skep_model::proxy::RoutedService;
-use skep_model::route_set::{Entrance, EntranceProtocol, HostMatch, HostRoute, RouteFilter, RouteSet};
+use skep_model::kubernetes::route_set::{Entrance, EntranceProtocol, HostMatch, HostRoute, RouteFilter, RouteSet};
+use skep_model::routing::proxy::RoutedService;
 use skep_model::{Labels, NetworkId};
 
 use crate::config::{Config, EntryPoint, Problem, ProblemKind};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::proxy::RoutedService;
-use skep_model::route_set::{
+use skep_model::kubernetes::route_set::{
     BackendProtocol, Entrance, EntranceProtocol, HostMatch, HostRoute, PathMatch, RouteShare, ValueMatch,
 };
+use skep_model::routing::proxy::RoutedService;
 
 use super::routers::router;
 use super::services::{server_of, sticky};

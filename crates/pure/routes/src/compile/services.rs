@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
-use skep_model::proxy::RoutedService;
-use skep_model::route_set::RouteBackend;
+use skep_model::kubernetes::route_set::RouteBackend;
+use skep_model::routing::proxy::RoutedService;
 
 use super::routers::{name_in_settings, without_provider};
 use super::{Compiler, Definition, Key, Kind, Owner, check_agreement};
@@ -46,7 +46,7 @@ pub(super) fn server_of(backend: &RouteBackend, scheme: Scheme, transport: Arc<T
     Server { location, port, weight: 1, scheme, transport, health_check: None }
 }
 
-/// See [`skep_model::route_set::RouteSet::called`].
+/// See [`skep_model::kubernetes::route_set::RouteSet::called`].
 fn called<'a>(owner: Owner<'a>, name: &str) -> Option<&'a RouteBackend> {
     owner?.routes.as_ref()?.called.get(name)
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use skep_model::proxy::RoutedService;
+use skep_model::routing::proxy::RoutedService;
 use skep_model::{Labels, Timestamp};
 
 use crate::certificates::{Issuer, Validity, due_at, wanted};

@@ -1,7 +1,7 @@
 //! Tests of the options that most installations of Traefik have.
 
-use skep_model::proxy::RoutedService;
-use skep_model::service::ServiceSpec;
+use skep_model::routing::proxy::RoutedService;
+use skep_model::services::service::ServiceSpec;
 use skep_model::{Labels, NetworkId};
 
 use crate::config::{Config, Traffic};

@@ -6,7 +6,7 @@ mod site;
 mod traefik_v1;
 mod variables;
 
-use skep_model::proxy::{HTTP_LABEL, RoutedService};
+use skep_model::routing::proxy::{HTTP_LABEL, RoutedService};
 
 use self::site::{Site, any_of};
 use crate::Result;

@@ -1,7 +1,7 @@
 //! Translates the labels of Traefik v1: `traefik.frontend.*` and `traefik.port`, also with a segment name, as in
 //! `traefik.admin.port`.
 
-use skep_model::proxy::RoutedService;
+use skep_model::routing::proxy::RoutedService;
 
 use super::site::{Site, any_of};
 use crate::Result;

@@ -2,7 +2,7 @@
 //! routes.
 
 use skep_model::Labels;
-use skep_model::proxy::RoutedService;
+use skep_model::routing::proxy::RoutedService;
 
 use super::multiports;
 use super::site::{Site, any_of};

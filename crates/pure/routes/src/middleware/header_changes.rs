@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use skep_model::Labels;
-use skep_model::route_set::HeaderEdits;
+use skep_model::kubernetes::route_set::HeaderEdits;
 
 use crate::Result;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use http::{HeaderName, StatusCode, Uri};
 use ipnet::IpNet;
-use skep_model::route_set::RouteAttempts;
+use skep_model::kubernetes::route_set::RouteAttempts;
 
 use self::breaker::Breaker;
 use self::compress::Compress;

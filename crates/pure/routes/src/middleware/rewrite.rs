@@ -3,7 +3,7 @@
 use http::header::HOST;
 use http::request::Parts;
 use http::{Method, StatusCode};
-use skep_model::route_set::{PathEdit, UrlEdit};
+use skep_model::kubernetes::route_set::{PathEdit, UrlEdit};
 
 use crate::options::Options;
 use crate::regexp::Regex;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use skep_model::Labels;
+use skep_model::containers::secret::Blob;
 use skep_model::error::RpcCode;
-use skep_model::secret::Blob;
 
 use super::{Done, Entry};
 use crate::blobs::BlobId;

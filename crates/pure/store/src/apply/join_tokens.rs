@@ -2,7 +2,7 @@
 //! that two managers cannot both spend the last use.
 
 use skep_model::JoinTokenId;
-use skep_model::cluster::LimitedToken;
+use skep_model::nodes::cluster::LimitedToken;
 
 use super::{Done, Entry};
 use crate::refused::Refused;

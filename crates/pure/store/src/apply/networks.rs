@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use skep_model::anywhere::TunnelKeys;
-use skep_model::encryption::OverlayEncryption;
+use skep_model::containers::secret::SecretBytes;
 use skep_model::error::RpcCode;
-use skep_model::network::{Attachment, NETWORK_KEY_BYTES, Network, NetworkAllocation, NetworkKeys};
+use skep_model::networking::anywhere::TunnelKeys;
+use skep_model::networking::encryption::OverlayEncryption;
+use skep_model::networking::network::{Attachment, NETWORK_KEY_BYTES, Network, NetworkAllocation, NetworkKeys};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::secret::SecretBytes;
-use skep_model::service::ServiceSpec;
+use skep_model::services::service::ServiceSpec;
 use skep_model::{ContainerId, NetworkId, NodeId};
 
 use super::{Done, Entry};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use skep_model::cluster::ClusterSpec;
-use skep_model::proxy::ProxySettings;
+use skep_model::nodes::cluster::ClusterSpec;
 use skep_model::resource::{ONLY, Owner, Resource, ResourceKey};
+use skep_model::routing::proxy::ProxySettings;
 
 use super::{Done, Entry};
 use crate::event::Object;

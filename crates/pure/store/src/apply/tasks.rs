@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use skep_model::assignment::TaskReport;
-use skep_model::generic::GenericResource;
-use skep_model::service::Service;
-use skep_model::task::{NetworkAttachment, Task, TaskSpec, TaskState, TaskStatus};
+use skep_model::nodes::generic::GenericResource;
+use skep_model::services::service::Service;
+use skep_model::services::task::{NetworkAttachment, Task, TaskSpec, TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_model::{Meta, NodeId, TaskId, Timestamp};
 
 use super::{Done, Entry};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use skep_model::assignment::AssignmentChange;
+use skep_model::worker::assignment::AssignmentChange;
 
 use super::scan::needed_with;
 use super::schema::Schema;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use skep_model::Labels;
-use skep_model::proxy::{ProxySettings, SETTING_PREFIX};
+use skep_model::containers::secret::Secret;
 use skep_model::resource::{ONLY, Resource, ResourceKey};
-use skep_model::secret::Secret;
+use skep_model::routing::proxy::{ProxySettings, SETTING_PREFIX};
 
 use crate::hidden_secrets::{decode, has_old_form, key_of};
 use crate::view::View;

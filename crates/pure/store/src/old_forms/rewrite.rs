@@ -1,10 +1,10 @@
 //! Rewrites the changes to resources in a batch into the forms of state format 1, so that older managers can apply the
 //! batch.
 
-use skep_model::cluster::ClusterSpec;
-use skep_model::proxy::{ProxySettings, SETTING_PREFIX};
+use skep_model::nodes::cluster::ClusterSpec;
 use skep_model::resource::{Kind, Resource, ResourceKey};
-use skep_model::service::ServiceSpec;
+use skep_model::routing::proxy::{ProxySettings, SETTING_PREFIX};
+use skep_model::services::service::ServiceSpec;
 use skep_model::{Labels, SecretId};
 
 use super::index::take_proxy_labels;

@@ -1,14 +1,14 @@
 //! Tests of compatibility with state format 1. The test data is spelt out exactly as the released versions write it.
 
 use proptest::prelude::*;
-use skep_model::access::{Account, EndedSession, Role, SessionKey, Token};
-use skep_model::alerts::SentAlerts;
-use skep_model::certificate::{Certificate, Challenge, FailedOrder, Issuance, Issued, Signer};
-use skep_model::cluster::{Cluster, ClusterSpec};
-use skep_model::proxy::ProxySettings;
+use skep_model::admin::access::{Account, EndedSession, Role, SessionKey, Token};
+use skep_model::admin::settings::ALERTS_DELAY;
+use skep_model::containers::secret::{Secret, SecretBytes};
+use skep_model::monitoring::alerts::SentAlerts;
+use skep_model::nodes::cluster::{Cluster, ClusterSpec};
 use skep_model::resource::{Body, ONLY, Resource};
-use skep_model::secret::{Secret, SecretBytes};
-use skep_model::settings::ALERTS_DELAY;
+use skep_model::routing::certificate::{Certificate, Challenge, FailedOrder, Issuance, Issued, Signer};
+use skep_model::routing::proxy::ProxySettings;
 use skep_model::{ClusterId, Labels, Meta, Timestamp};
 
 use crate::{Batch, Change, Event, Format, Refused, Store};

@@ -1,8 +1,8 @@
 //! Tests of the owners of resources, and of the rules that begin with state format 2.
 
-use skep_model::access::EndedSession;
+use skep_model::admin::access::EndedSession;
 use skep_model::resource::{Owner, Resource, ResourceKey};
-use skep_model::task::RestartPolicy;
+use skep_model::services::task::RestartPolicy;
 
 use super::*;
 

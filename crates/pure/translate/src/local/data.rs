@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use skep_compose::{Entry, FileError, Kind, Node, Tracking, path};
-use skep_model::seed::names;
-use skep_model::shipped::{ENTRY_OVERHEAD, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES};
+use skep_model::containers::shipped::{ENTRY_OVERHEAD, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES};
+use skep_model::data::seed::names;
 
 use super::paths::{Paths, upwards};
 use crate::history::History;

@@ -1,7 +1,7 @@
 //! Reads the shipped files of one mounted path into an archive, with their owners.
 
 use skep_compose::{FileError, Kind, Node, path};
-use skep_model::shipped::{Entry, FileRules, FileTree, MAX_TREE_BYTES};
+use skep_model::containers::shipped::{Entry, FileRules, FileTree, MAX_TREE_BYTES};
 
 use crate::input::Input;
 

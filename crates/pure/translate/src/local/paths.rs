@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_compose::{Entry, FileError, Kind, Node, path};
-use skep_model::seed::SINGLE_FILE;
-use skep_model::volume::mounts::is_node_scoped;
+use skep_model::data::seed::SINGLE_FILE;
+use skep_model::data::volume::mounts::is_node_scoped;
 
 use crate::history::History;
 use crate::input::{Input, Result};

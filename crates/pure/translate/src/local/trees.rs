@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_compose::{Tracking, path};
-use skep_model::seed::names;
-use skep_model::shipped::{Entry, FileTree, ancestors, join};
-use skep_model::stack::tree::{Tree, TreeRequest};
+use skep_model::containers::shipped::{Entry, FileTree, ancestors, join};
+use skep_model::data::seed::names;
+use skep_model::deploys::stack::tree::{Tree, TreeRequest};
 
 use super::data::Data;
 use super::paths::InVolume;

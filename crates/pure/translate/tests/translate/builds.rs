@@ -1,6 +1,6 @@
 //! Tests of translating images: builds, their order, and pull policies.
 
-use skep_model::stack::request::{Built, Pull};
+use skep_model::deploys::stack::request::{Built, Pull};
 use skep_translate::Context;
 
 use super::*;

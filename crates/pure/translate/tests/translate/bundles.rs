@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use skep_compose::{Entry, FileError, Kind};
-use skep_model::secret::SecretBytes;
-use skep_model::shipped::{Archive, Shipped};
-use skep_model::stack::request::{ArchiveRequest, StackRequest};
-use skep_model::stack::{Content, Origin, Revision, StackService};
-use skep_model::task::SecretReference;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::containers::shipped::{Archive, Shipped};
+use skep_model::deploys::stack::request::{ArchiveRequest, StackRequest};
+use skep_model::deploys::stack::{Content, Origin, Revision, StackService};
+use skep_model::services::task::SecretReference;
 use skep_model::{ConfigId, SecretId};
 use skep_translate::{BundleFile, Confinement, MAX_BUNDLE_ENTRIES, hidden_files};
 
@@ -121,7 +121,7 @@ fn a_confined_project_has_only_the_given_variables_and_ships_no_history() {
     let translation = confined(&web_file("environment: [GIVEN, OF_DAEMON], volumes: ['.:/src:ro']")).unwrap();
     assert_eq!(spec(&translation, "web").task.container.env, ["GIVEN=y", "OF_DAEMON"]);
     let ArchiveRequest::Bytes(archive) = &service(&translation, "web").files[0].archive else { panic!("a layer") };
-    let tree = skep_model::shipped::FileTree::decode(&archive.0).unwrap();
+    let tree = skep_model::containers::shipped::FileTree::decode(&archive.0).unwrap();
     assert!(tree.entries().all(|(path, _)| !path.starts_with(".git") && !path.starts_with("up/")));
 }
 

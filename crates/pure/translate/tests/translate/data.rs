@@ -1,7 +1,7 @@
 //! Tests of writable bind mounts: a folder becomes one volume, and its data is told apart from the files that every
 //! deploy ships.
 
-use skep_model::stack::tree::TreeRequest;
+use skep_model::deploys::stack::tree::TreeRequest;
 
 use super::*;
 

@@ -2,9 +2,9 @@
 //! too.
 
 use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, admit};
-use skep_model::cluster::Cluster;
-use skep_model::network::NetworkSpec;
-use skep_model::stack::request::{ArchiveRequest, StackRequest};
+use skep_model::deploys::stack::request::{ArchiveRequest, StackRequest};
+use skep_model::networking::network::NetworkSpec;
+use skep_model::nodes::cluster::Cluster;
 use skep_model::{ClusterId, Labels, Timestamp};
 use skep_store::{Batch, Change, Store};
 
@@ -70,7 +70,8 @@ pub(crate) fn plan(mut requested: StackRequest) -> Result<(), String> {
     external.iter().try_for_each(|name| swarm.create_network(name))?;
     requested.external_volumes.clear();
     for files in requested.services.values_mut().flat_map(|service| &mut service.files) {
-        if matches!(&files.archive, ArchiveRequest::Bytes(bytes) if !skep_model::shipped::fits_a_config(&bytes.0)) {
+        if matches!(&files.archive, ArchiveRequest::Bytes(bytes) if !skep_model::containers::shipped::fits_a_config(&bytes.0))
+        {
             files.archive = ArchiveRequest::Layer(format!("sha256:{}", "a".repeat(64)));
         }
     }

@@ -13,8 +13,8 @@ mod stock;
 mod storage;
 
 use skep_compose::{Files, MemoryFiles, Options, Problem};
-use skep_model::service::ServiceSpec;
-use skep_model::stack::request::ServiceRequest;
+use skep_model::deploys::stack::request::ServiceRequest;
+use skep_model::services::service::ServiceSpec;
 use skep_translate::{Bundle, Request, Translation, collect, translate};
 
 const FOLDER: &str = "/home/u/shop";

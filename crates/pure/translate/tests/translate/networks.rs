@@ -1,6 +1,6 @@
 //! Tests of translating networks, aliases and published ports.
 
-use skep_model::service::PublishMode;
+use skep_model::services::service::PublishMode;
 
 use super::*;
 

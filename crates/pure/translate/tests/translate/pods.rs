@@ -1,7 +1,7 @@
 //! Tests of the Compose keys that put several containers into one task, and of `volumes_from`.
 
-use skep_model::lifecycle::{ContainerRole, Lifecycle, WaitUntil};
-use skep_model::stack::Condition;
+use skep_model::deploys::stack::Condition;
+use skep_model::services::lifecycle::{ContainerRole, Lifecycle, WaitUntil};
 
 use super::*;
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use proptest::proptest;
 use skep_compose::Kind;
-use skep_model::service::{Mode, UpdateOrder};
-use skep_model::stack::{Condition, Gate};
-use skep_model::task::{RestartCondition, Seccomp};
-use skep_model::template::{SlotContext, expand};
+use skep_model::deploys::stack::{Condition, Gate};
+use skep_model::services::service::{Mode, UpdateOrder};
+use skep_model::services::task::{RestartCondition, Seccomp};
+use skep_model::services::template::{SlotContext, expand};
 use skep_model::{Labels, ServiceId};
 
 use super::*;
@@ -126,7 +126,7 @@ fn steps_before_the_start_run_in_order_with_the_mounts_and_without_the_names_of_
 
 #[test]
 fn tasks_may_overlap_unless_they_would_meet() {
-    let may_overlap = |keys: &str| skep_model::overlap::overlap_obstacle(&web(keys)).is_none();
+    let may_overlap = |keys: &str| skep_model::services::overlap::overlap_obstacle(&web(keys)).is_none();
     for keys in ["ports: ['80:80']", "volumes: ['/srv/a:/a:ro', '/var/run/docker.sock:/d.sock']", "tmpfs: /tmp"] {
         assert!(may_overlap(keys), "{keys}");
     }

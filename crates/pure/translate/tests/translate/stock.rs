@@ -2,9 +2,9 @@
 //! stack without a restart.
 
 use serde_json::Value;
-use skep_model::extras::keep_equivalent_template;
-use skep_model::reference::Reference;
-use skep_model::task::{ConfigReference, SecretReference};
+use skep_model::containers::reference::Reference;
+use skep_model::services::extras::keep_equivalent_template;
+use skep_model::services::task::{ConfigReference, SecretReference};
 
 use super::*;
 

@@ -2,9 +2,9 @@
 //! with their data.
 
 use skep_compose::Kind;
-use skep_model::shipped::{Entry, FileTree};
-use skep_model::stack::request::{ArchiveRequest, FilesRequest};
-use skep_model::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL};
+use skep_model::containers::shipped::{Entry, FileTree};
+use skep_model::data::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL};
+use skep_model::deploys::stack::request::{ArchiveRequest, FilesRequest};
 
 use super::*;
 

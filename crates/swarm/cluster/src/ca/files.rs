@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use skep_model::cluster::UnlockKey;
-use skep_model::node::Role;
+use skep_model::nodes::cluster::UnlockKey;
+use skep_model::nodes::node::Role;
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
 

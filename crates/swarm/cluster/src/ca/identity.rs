@@ -1,7 +1,7 @@
 //! The identity in a node's certificate.
 
 use sha2::{Digest, Sha256};
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 use skep_model::{ClusterId, NodeId, Timestamp};
 use x509_parser::prelude::{FromDer, X509Certificate};
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde::{Deserialize, Serialize};
-use skep_model::cluster::UnlockKey;
+use skep_model::nodes::cluster::UnlockKey;
 use zeroize::Zeroizing;
 
 use super::disk::{read_if_there, remove_if_there, write_durable};

@@ -8,8 +8,8 @@ use rcgen::{
 };
 use sha2::{Digest, Sha256};
 use skep_model::clock::authority_dates;
-use skep_model::cluster::RootCa;
-use skep_model::node::Role;
+use skep_model::nodes::cluster::RootCa;
+use skep_model::nodes::node::Role;
 use skep_model::{ClusterId, NodeId, Timestamp};
 use skep_os::clock::now;
 

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use rcgen::{KeyPair, PublicKeyData};
-use skep_model::cluster::{Cluster, ClusterSpec, JoinTokens, RootCa, RootRotation};
-use skep_model::node::Role;
+use skep_model::nodes::cluster::{Cluster, ClusterSpec, JoinTokens, RootCa, RootRotation};
+use skep_model::nodes::node::Role;
 use skep_model::{NodeId, Timestamp};
 
 use super::certificate::{CaCertificate, check_chain};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 use skep_model::{ClusterId, NodeId};
 
 use super::*;
@@ -110,7 +110,7 @@ fn locked_keys_are_on_disk_for_the_unlock_key_alone() {
     assert!(!holds(directory.path(), key.lines().nth(1).unwrap().as_bytes()) && !holds(directory.path(), &log_key));
     assert!(!holds(directory.path(), first.0.as_bytes()));
 
-    let opens = |with: &skep_model::cluster::UnlockKey| {
+    let opens = |with: &skep_model::nodes::cluster::UnlockKey| {
         let again = CertificateFiles::new(directory.path());
         assert!(matches!(again.load(), Err(NodeError::Locked)) && matches!(again.log_key(), Err(NodeError::Locked)));
         again.unlock(&parse_unlock_key(&with.0).unwrap())?;

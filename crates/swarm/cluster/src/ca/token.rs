@@ -2,9 +2,9 @@
 
 use sha2::{Digest, Sha256};
 use skep_model::NodeId;
-use skep_model::cluster::JoinTokens;
 use skep_model::id::base36_25;
-use skep_model::node::Role;
+use skep_model::nodes::cluster::JoinTokens;
+use skep_model::nodes::node::Role;
 
 use crate::error::{NodeError, Result};
 

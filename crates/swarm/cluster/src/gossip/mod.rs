@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use skep_control::dispatch::Gossip as Opinion;
 use skep_model::NodeId;
-use skep_model::anywhere::HOSTS_SUBNET;
-use skep_model::cluster::GossipKey;
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::anywhere::HOSTS_SUBNET;
+use skep_model::nodes::cluster::GossipKey;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ use swim::{MAX_PLAIN, Swim};
 pub use port_probe::probe_port;
 
 /// Swarm's gossip port, for UDP and TCP.
-pub const PORT: u16 = skep_model::cluster::GOSSIP_PORT;
+pub const PORT: u16 = skep_model::nodes::cluster::GOSSIP_PORT;
 /// Delay before binding is retried: the previous daemon may still be stopping and hold the port.
 const BIND_RETRY: Duration = Duration::from_secs(5);
 /// Datagrams read before timers run: after a pause, those that arrived in the meantime count first.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use skep_model::cluster::GossipKey;
+use skep_model::nodes::cluster::GossipKey;
 use tokio::time::Instant;
 
 const VERSION: u8 = 1;

@@ -20,7 +20,7 @@ use rand::rngs::StdRng;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use skep_model::NodeId;
-use skep_model::anywhere::HOSTS_SUBNET;
+use skep_model::networking::anywhere::HOSTS_SUBNET;
 use skep_store::messagepack::{self, Malformed};
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use nix::sched::{CloneFlags, setns};
-use skep_model::anywhere::HOSTS_SUBNET;
+use skep_model::networking::anywhere::HOSTS_SUBNET;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::watch;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use skep_consensus::{Config, Consensus, Error, Leadership, Peer, SimDisk, Transport, TransportError};
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret::SecretBytes;
 use skep_model::{ConfigId, Labels, Meta, Timestamp};
 use skep_store::{Batch, Change, Format, Reader, View};
 
@@ -31,7 +31,7 @@ pub(crate) fn id_of(name: &str) -> ConfigId {
 }
 
 pub(crate) fn create_with(name: &str, data: Vec<u8>) -> Batch {
-    let config = skep_model::secret::Config {
+    let config = skep_model::containers::secret::Config {
         id: id_of(name),
         meta: Meta::default(),
         name: name.to_owned(),
@@ -129,7 +129,7 @@ impl Transport for Link {
             .iter()
             .map(|(raft_id, reads)| Reader {
                 name: format!("manager{raft_id}"),
-                role: skep_model::node::Role::Manager,
+                role: skep_model::nodes::node::Role::Manager,
                 reads: *reads,
                 has_reported: true,
             })

@@ -11,7 +11,7 @@ use skep_agent::pod::{Action, Order, Outcome, PodEvent};
 use skep_agent::spec::pod::by_container;
 use skep_agent::task::{Effect, LISTEN_TIMEOUT, Observation, Started, TaskEvent, ports_awaited};
 use skep_model::TaskId;
-use skep_model::task::Task;
+use skep_model::services::task::Task;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 

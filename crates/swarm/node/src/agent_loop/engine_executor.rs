@@ -23,20 +23,20 @@ use skep_engine::volume::{Seals, Volume};
 use skep_engine::{Engine, EngineError};
 use skep_image::{ImageError, ProgressSender, PullOptions, RegistryAuth};
 use skep_model::ErrorKind;
-use skep_model::container::MountPoint;
-use skep_model::generic::GenericResource;
-use skep_model::images::is_bare_id;
-use skep_model::kernel;
-use skep_model::node::NodeDescription;
-use skep_model::plan::HostPlan;
-use skep_model::secret::SecretBytes;
+use skep_model::containers::container::MountPoint;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::nodes::generic::GenericResource;
+use skep_model::nodes::kernel;
+use skep_model::nodes::node::NodeDescription;
+use skep_model::worker::images::is_bare_id;
+use skep_model::worker::plan::HostPlan;
 
-use skep_model::storage::is_shared_volume;
-use skep_model::task::Task;
-use skep_model::task_error::START_FAILED;
-use skep_model::volume::Marker;
-use skep_model::volume::occupancy::{KnownHomes, Occupants};
-use skep_model::volume_owner::ExistingVolume;
+use skep_model::data::volume::Marker;
+use skep_model::data::volume::occupancy::{KnownHomes, Occupants};
+use skep_model::data::volume_owner::ExistingVolume;
+use skep_model::services::storage::is_shared_volume;
+use skep_model::services::task::Task;
+use skep_model::services::task_error::START_FAILED;
 use skep_model::{ContainerId, Labels, TaskId};
 use skep_net::Net;
 use tokio::io::DuplexStream;
@@ -346,7 +346,7 @@ impl Executor for EngineExecutor {
         HostsNetwork::new(self.net.hosts_network())
     }
 
-    fn routed_containers(&self) -> Vec<skep_model::proxy::RoutedContainer> {
+    fn routed_containers(&self) -> Vec<skep_model::routing::proxy::RoutedContainer> {
         containers::list(&self.engine)
     }
 

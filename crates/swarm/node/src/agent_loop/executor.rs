@@ -16,13 +16,13 @@ use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
 use skep_cluster::transport::HostsNetwork;
 use skep_engine::volume::Seals;
-use skep_model::network::NetworkSpec;
-use skep_model::node::NodeDescription;
-use skep_model::plan::HostPlan;
-use skep_model::secret::{Config, Secret};
-use skep_model::task::Task;
-use skep_model::volume::Marker;
-use skep_model::volume::occupancy::{KnownHomes, Occupants};
+use skep_model::containers::secret::{Config, Secret};
+use skep_model::data::volume::Marker;
+use skep_model::data::volume::occupancy::{KnownHomes, Occupants};
+use skep_model::networking::network::NetworkSpec;
+use skep_model::nodes::node::NodeDescription;
+use skep_model::services::task::Task;
+use skep_model::worker::plan::HostPlan;
 use skep_model::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, Timestamp};
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
@@ -125,7 +125,7 @@ pub(crate) trait Executor: Send + Sync + 'static {
         HostsNetwork::default()
     }
     /// Returns the plain containers that concern the proxy.
-    fn routed_containers(&self) -> Vec<skep_model::proxy::RoutedContainer> {
+    fn routed_containers(&self) -> Vec<skep_model::routing::proxy::RoutedContainer> {
         Vec::new()
     }
     /// Returns when those may have changed. It has one caller at a time.

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use skep_engine::Engine;
-use skep_model::inventory::{Inventory, MAX_REPORTED, is_reported};
+use skep_model::nodes::inventory::{Inventory, MAX_REPORTED, is_reported};
 use skep_net::Net;
 
 /// Blocks.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use skep_cluster::message::Facts;
-use skep_model::assignment::{AssignmentChange, AssignmentSet};
+use skep_model::worker::assignment::{AssignmentChange, AssignmentSet};
 use skep_os::file::{Durability, write_private};
 use skep_store::messagepack;
 
@@ -102,8 +102,8 @@ pub(crate) fn remove(path: &Path) {
 #[cfg(test)]
 mod tests {
     use skep_model::Timestamp;
-    use skep_model::network::NetworkKeys;
-    use skep_model::secret::SecretBytes;
+    use skep_model::containers::secret::SecretBytes;
+    use skep_model::networking::network::NetworkKeys;
     use tempfile::TempDir;
 
     use super::*;

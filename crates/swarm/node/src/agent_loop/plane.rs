@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_agent::dataplane::{PlanCache, next_plan};
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
+use skep_model::worker::assignment::AssignmentSet;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -11,11 +11,11 @@ use skep_agent::spec::PullRequest;
 use skep_agent::spec::values::PodValues;
 use skep_agent::task::TaskEvent;
 use skep_engine::Engine;
-use skep_model::pod_setup::{HostPathType, PullPolicy};
-use skep_model::pod_status::Lack;
-use skep_model::secret::SecretBytes;
-use skep_model::task::Task;
-use skep_model::task_error::{NEVER_PULLED, OVER_DISK_LIMIT, PULL_FAILED};
+use skep_model::containers::secret::SecretBytes;
+use skep_model::kubernetes::pod_setup::{HostPathType, PullPolicy};
+use skep_model::services::pod_status::Lack;
+use skep_model::services::task::Task;
+use skep_model::services::task_error::{NEVER_PULLED, OVER_DISK_LIMIT, PULL_FAILED};
 use tokio::sync::{mpsc, watch};
 
 use super::executor::Executor;

@@ -7,9 +7,9 @@ use skep_agent::pod::{Process, RunFacts};
 use skep_agent::task::{ContainerFacts, Exit, Health, Started};
 use skep_engine::container::{ContainerRecord, HealthStatus, Status};
 use skep_model::NetworkId;
-use skep_model::check::FailedCheck;
-use skep_model::service::{PortConfig, Protocol, PublishMode};
-use skep_model::task_error::OOM_KILLED;
+use skep_model::services::check::FailedCheck;
+use skep_model::services::service::{PortConfig, Protocol, PublishMode};
+use skep_model::services::task_error::OOM_KILLED;
 
 pub(super) fn started(record: &ContainerRecord) -> Started {
     Started {

@@ -4,8 +4,8 @@ use std::sync::{Mutex, PoisonError};
 
 use skep_agent::reports::Reports;
 use skep_model::TaskId;
-use skep_model::assignment::TaskReport;
-use skep_model::task::TaskStatus;
+use skep_model::services::task::TaskStatus;
+use skep_model::worker::assignment::TaskReport;
 use tokio::sync::Notify;
 
 #[derive(Default)]

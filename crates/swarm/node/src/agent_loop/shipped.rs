@@ -3,9 +3,9 @@
 
 use skep_engine::container::ShippedFiles;
 use skep_image::ImageStore;
-use skep_model::secret::SecretBytes;
-use skep_model::shipped::{Archive, MAX_TREE_BYTES, Shipped};
-use skep_model::task::Task;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::containers::shipped::{Archive, MAX_TREE_BYTES, Shipped};
+use skep_model::services::task::Task;
 
 use super::executor::TaskContext;
 

@@ -9,7 +9,7 @@ use skep_agent::task::Exit;
 use skep_cluster::message::LogRequest;
 use skep_engine::Engine;
 use skep_engine::container::{ContainerRecord, LogsRequest, StdStream};
-use skep_model::pod::labels::CONTAINER;
+use skep_model::services::pod::labels::CONTAINER;
 use skep_model::{ServiceId, Timestamp};
 
 use super::executor::{LogLine, LogLines};

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use skep_agent::volumes::may_use;
 use skep_model::TaskId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::volume::{Duty, VolumeOrder};
+use skep_model::data::volume::{Duty, VolumeOrder};
+use skep_model::worker::assignment::AssignmentSet;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

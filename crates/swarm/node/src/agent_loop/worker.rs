@@ -8,7 +8,7 @@ use std::time::Duration;
 use skep_agent::spec::NodeFacts;
 use skep_agent::task::{Effect, TaskEvent};
 use skep_agent::worker::{Effects, Now, Worker};
-use skep_model::task::TaskState;
+use skep_model::services::task::TaskState;
 use skep_model::{NodeId, TaskId};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_cluster::transport::{Connection, LiveTls};
-use skep_model::cluster::GOSSIP_PORT;
+use skep_model::nodes::cluster::GOSSIP_PORT;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use skep_cluster::transport::proto::Envelope;
 use skep_model::NodeId;
-use skep_model::anywhere::HostNumber;
+use skep_model::networking::anywhere::HostNumber;
 use skep_net::TlsEnd;
 use skep_net::overlay::Underlay;
 use tokio::sync::mpsc;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_cluster::transport::HostsNetwork;
-use skep_model::cluster::GOSSIP_PORT;
+use skep_model::nodes::cluster::GOSSIP_PORT;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Router;
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use skep_engine::{Engine, EngineError};
-use skep_model::backup::{BackupCommand, BackupCommands};
+use skep_model::data::backup::{BackupCommand, BackupCommands};
 use skep_model::error::sentence;
 use skep_os::locked;
 use tokio::sync::OnceCell;

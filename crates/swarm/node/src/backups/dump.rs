@@ -9,7 +9,7 @@ use std::{fs, io};
 use futures_util::StreamExt;
 use skep_agent::spec::LABEL_SERVICE_NAME;
 use skep_engine::container::{ContainerRecord, ListOptions, LogsRequest, Status, StopOptions};
-use skep_model::backup::{Load, Loader};
+use skep_model::data::backup::{Load, Loader};
 use skep_model::error::sentence;
 use skep_os::blocking;
 use tokio::time::{Instant, sleep};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use skep_agent::backups::{Event, Jobs, Orders, Step};
 use skep_engine::Engine;
 use skep_model::Timestamp;
-use skep_model::backup::{Job, JobState, RunOrder};
+use skep_model::data::backup::{Job, JobState, RunOrder};
 use skep_model::error::sentence;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;

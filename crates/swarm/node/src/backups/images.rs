@@ -9,8 +9,10 @@ use std::collections::BTreeSet;
 use skep_backup::{Action, Backup, Expiry, Outcome, Repository, Source};
 use skep_control::stacks::images_in_use;
 use skep_image::{ImageId, ProgressSender};
-use skep_model::backup::{BackupTarget, Details, IMAGES, JobResult, RecoveryKey, Retention, SavedImage, Snapshot};
-use skep_model::images::pin_of;
+use skep_model::data::backup::{
+    BackupTarget, Details, IMAGES, JobResult, RecoveryKey, Retention, SavedImage, Snapshot,
+};
+use skep_model::worker::images::pin_of;
 use skep_store::View;
 use tokio_util::io::ReaderStream;
 

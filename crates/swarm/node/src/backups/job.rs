@@ -10,9 +10,11 @@ use skep_agent::spec::LABEL_SERVICE_ID;
 use skep_backup::{Action, Backup, Expiry, Outcome, Repository, Source};
 use skep_engine::container::{ContainerRecord, Status};
 use skep_model::ServiceId;
-use skep_model::backup::{BackupCommands, Details, Job, JobResult, Method, SWARM_STATE, SWARM_STATE_FILE, Snapshot};
+use skep_model::data::backup::{
+    BackupCommands, Details, Job, JobResult, Method, SWARM_STATE, SWARM_STATE_FILE, Snapshot,
+};
+use skep_model::data::volume::Marker;
 use skep_model::error::sentence;
-use skep_model::volume::Marker;
 use skep_os::blocking;
 use tokio::sync::mpsc;
 

@@ -13,7 +13,7 @@ use skep_agent::backups::Event;
 use skep_backup::{Action, Child, ErrorKind, Event as ChildEvent, HookInput, Job, Outcome, Phase, Progress, Signal};
 use skep_engine::Engine;
 use skep_model::Timestamp;
-use skep_model::backup::{DumpMeter, JobProgress, Target};
+use skep_model::data::backup::{DumpMeter, JobProgress, Target};
 use skep_model::error::sentence;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;

@@ -7,15 +7,15 @@ use std::{fs, io};
 use skep_backup::{Action, Outcome};
 use skep_engine::volume::{HostFolder, OpenFile, open_file, put_back};
 use skep_model::Labels;
-use skep_model::backup::{JobResult, Load};
+use skep_model::data::backup::{JobResult, Load};
+use skep_model::data::volume::Marker;
 use skep_model::error::sentence;
-use skep_model::volume::Marker;
 use skep_os::blocking;
 
 use super::process::{CANCELLED, Input, UNEXPECTED};
 use super::work::{Result, Work};
 
-/// The members of [`skep_model::backup::Job::Restore`].
+/// The members of [`skep_model::data::backup::Job::Restore`].
 pub(super) struct RestoreOrder<'a> {
     pub(super) snapshot: &'a str,
     pub(super) marker: &'a Marker,

@@ -8,9 +8,9 @@ use skep_engine::Engine;
 use skep_engine::container::{ContainerRecord, ListOptions};
 use skep_engine::volume::{HostFolder, ScratchFolder};
 use skep_model::Timestamp;
-use skep_model::backup::{Details, Job, JobOrder, Target};
+use skep_model::data::backup::{Details, Job, JobOrder, Target};
+use skep_model::data::volume::Marker;
 use skep_model::error::sentence;
-use skep_model::volume::Marker;
 use skep_os::blocking;
 
 use super::commands::SharedCommands;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use skep_engine::EngineError;
 use skep_engine::container::{ListOptions, RemoveOptions};
 use skep_image::{Demand, ImageId};
-use skep_model::disk::Mark;
 use skep_model::error::sentence;
+use skep_model::nodes::disk::Mark;
 
 use super::DiskKeeper;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_model::disk::{Mark, Space};
+use skep_model::nodes::disk::{Mark, Space};
 
 /// Pause after a clean-up that could not end the pressure. The next one would find nothing either.
 pub(super) const REST_AFTER_FAILURE: Duration = Duration::from_secs(30);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use skep_model::deploys::stack::git::GitSource;
+use skep_model::deploys::stack::{Outcome, Phase, Stack};
 use skep_model::resource::{Resource, Stored};
-use skep_model::stack::git::GitSource;
-use skep_model::stack::{Outcome, Phase, Stack};
 use skep_store::Action;
 
 /// A stack's new state, the revision that it is about, and the reason of a failure.

@@ -5,8 +5,8 @@ use skep_backup::Repository;
 use skep_cluster::{NodeError, Result};
 use skep_control::recovery::Source;
 use skep_model::NodeId;
-use skep_model::backup::{BackupTarget, RecoveryKey, SWARM_STATE, Target, TargetSlot};
-use skep_model::overview::SnapshotFile;
+use skep_model::data::backup::{BackupTarget, RecoveryKey, SWARM_STATE, Target, TargetSlot};
+use skep_model::monitoring::overview::SnapshotFile;
 use skep_store::View;
 
 use super::Node;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skep_control::certificates;
 use skep_model::Timestamp;
-use skep_model::certificate::{LOCAL_ISSUER, Signer};
+use skep_model::routing::certificate::{LOCAL_ISSUER, Signer};
 use skep_store::{Batch, Change};
 
 use super::Node;

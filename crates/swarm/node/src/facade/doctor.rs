@@ -2,7 +2,7 @@
 
 use skep_cluster::{NodeError, Result};
 use skep_control::doctor::{self, ProbedHost};
-use skep_model::doctor::{Diagnosis, ProbeRequest};
+use skep_model::networking::doctor::{Diagnosis, ProbeRequest};
 
 use super::Node;
 

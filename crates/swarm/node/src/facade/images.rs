@@ -3,7 +3,7 @@
 
 use skep_boxed::boxed;
 use skep_image::{Distribution, ImageError, ImageId, LookedUp, RegistryAuth};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use super::Node;
 pub use crate::sharing::registry_auth;

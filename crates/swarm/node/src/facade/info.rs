@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use skep_model::NodeId;
-use skep_model::node::{Node as NodeObject, Reachability};
-use skep_model::settings::UPGRADE_KEY;
+use skep_model::admin::settings::UPGRADE_KEY;
+use skep_model::nodes::node::{Node as NodeObject, Reachability};
 
 use super::Node;
 use crate::info::{LocalState, SwarmInfo};

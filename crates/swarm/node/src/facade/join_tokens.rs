@@ -1,7 +1,7 @@
 //! Reads the join tokens with a limited life or number of uses. Docker's two tokens are part of the swarm's object.
 
 use skep_cluster::Result;
-use skep_model::cluster::LimitedToken;
+use skep_model::nodes::cluster::LimitedToken;
 
 use super::Node;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use skep_model::explain::Listener;
+use skep_model::monitoring::explain::Listener;
 use skep_net::Listeners;
 use skep_net::link::Namespace;
 use skep_os::socket::{TCP_LISTEN, UDP_UNCONNECTED, parse_table};

@@ -1,7 +1,7 @@
 //! Reads the swarm's networks: overlays, and networks that each node makes for itself.
 
 use skep_cluster::{NodeError, Result};
-use skep_model::network::Network;
+use skep_model::networking::network::Network;
 
 use super::Node;
 

@@ -1,7 +1,7 @@
 //! Reads the swarm's nodes.
 
 use skep_cluster::Result;
-use skep_model::node::Node as NodeObject;
+use skep_model::nodes::node::Node as NodeObject;
 
 use super::Node;
 

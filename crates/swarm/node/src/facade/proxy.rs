@@ -3,9 +3,9 @@
 use skep_cluster::Result;
 use skep_control::certificates;
 use skep_control::routing::Routing;
-use skep_model::certificate::{LOCAL_ISSUER, Signer};
-use skep_model::proxy::{ProxyStatus, RouterStatus};
-use skep_model::take_over::{self, Import, Stage};
+use skep_model::routing::certificate::{LOCAL_ISSUER, Signer};
+use skep_model::routing::proxy::{ProxyStatus, RouterStatus};
+use skep_model::routing::take_over::{self, Import, Stage};
 use skep_proxy::{RouterCounts, pem};
 use skep_routes::config::Config;
 
@@ -40,7 +40,7 @@ impl Node {
         let Import { mut settings, files: new_files, .. } = import;
         settings.insert(take_over::STAGE.to_owned(), Stage::Done.name().to_owned());
         let routing = Routing::with_settings(&view, skep_access::proxy_settings_with_credentials(&view, settings));
-        let mut files = skep_model::proxy::files(view.secrets().map(|secret| &**secret));
+        let mut files = skep_model::routing::proxy::files(view.secrets().map(|secret| &**secret));
         files.extend(new_files);
         Ok(routes(&routing, &routing.compile_with(&Default::default(), &files), &files))
     }
@@ -55,7 +55,7 @@ impl Node {
         let routing = Routing::of(&view);
         let config = routing.config(&view);
         let ProxyStatus { routers, warnings, .. } =
-            routes(&routing, config, &skep_model::proxy::files(view.secrets().map(|secret| &**secret)));
+            routes(&routing, config, &skep_model::routing::proxy::files(view.secrets().map(|secret| &**secret)));
         Ok(ProxyStatus {
             routers,
             certificates: certificates::rows(&view, routing.certificates(&view, config), &describe, now()),

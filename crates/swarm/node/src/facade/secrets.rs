@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use skep_cluster::Result;
-use skep_model::secret::{Blob, Config, Secret};
+use skep_model::containers::secret::{Blob, Config, Secret};
 use skep_store::View;
 
 use super::Node;

@@ -6,9 +6,9 @@ use skep_access::Caller;
 use skep_cluster::Result;
 use skep_control::probes::{self, Answers, Reach};
 use skep_model::NodeId;
-use skep_model::access::Role;
-use skep_model::explain::{Build, Explanation, ProbedContainer, TaskProbeReport, TaskProbeRequest};
-use skep_model::service::Service;
+use skep_model::admin::access::Role;
+use skep_model::monitoring::explain::{Build, Explanation, ProbedContainer, TaskProbeReport, TaskProbeRequest};
+use skep_model::services::service::Service;
 use skep_store::View;
 
 use super::{Node, listeners};

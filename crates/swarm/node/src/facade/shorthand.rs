@@ -5,11 +5,11 @@ use std::time::Duration;
 use skep_access::{BlobKind, Caller, Intent, RegistryAuthFrom, Reply, RotateTokens, SigningRoot};
 use skep_cluster::Result;
 use skep_cluster::ca::RootRequest;
-use skep_model::cluster::{ClusterSpec, LimitedToken};
-use skep_model::network::NetworkSpec;
-use skep_model::node::{NodeSpec, Role};
-use skep_model::secret::SecretBytes;
-use skep_model::service::ServiceSpec;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::network::NetworkSpec;
+use skep_model::nodes::cluster::{ClusterSpec, LimitedToken};
+use skep_model::nodes::node::{NodeSpec, Role};
+use skep_model::services::service::ServiceSpec;
 use skep_model::{Labels, NetworkId};
 
 use super::Node;

@@ -10,11 +10,11 @@ use skep_access::{
 };
 use skep_cluster::{NodeError, Result};
 use skep_image::ImageError;
-use skep_model::reference::is_digest;
-use skep_model::secret::SecretBytes;
-use skep_model::shipped::fits_a_config;
-use skep_model::stack::plan::StackPlan;
-use skep_model::stack::request::{ArchiveRequest, Pull, ServiceRequest, StackRequest};
+use skep_model::containers::reference::is_digest;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::containers::shipped::fits_a_config;
+use skep_model::deploys::stack::plan::StackPlan;
+use skep_model::deploys::stack::request::{ArchiveRequest, Pull, ServiceRequest, StackRequest};
 use skep_outbound::retry::{PATIENCE, patiently};
 use skep_store::{Batch, Format, Store};
 use tokio_util::sync::CancellationToken;

@@ -10,7 +10,7 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;
-use skep_model::seed::{MAX_SURVEY_BYTES, Survey, SurveyQuery};
+use skep_model::data::seed::{MAX_SURVEY_BYTES, Survey, SurveyQuery};
 
 use super::Node;
 

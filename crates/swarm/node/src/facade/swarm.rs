@@ -2,7 +2,7 @@
 
 use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;
-use skep_model::cluster::Cluster;
+use skep_model::nodes::cluster::Cluster;
 
 use super::Node;
 use crate::backup::BackupKey;

@@ -1,7 +1,7 @@
 //! Lists and inspects tasks, for `docker service ps` and the route `/tasks`.
 
 use skep_cluster::Result;
-use skep_model::task::Task;
+use skep_model::services::task::Task;
 
 use super::Node;
 

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use skep_boxed::boxed;
 use skep_control::visits::{PAGE_TIMEOUT, Page};
-use skep_model::verdict::{HostAnswer, HostQuestion, MAX_ASKED_CONTAINERS, PageAnswer};
+use skep_model::monitoring::verdict::{HostAnswer, HostQuestion, MAX_ASKED_CONTAINERS, PageAnswer};
 use skep_proxy::Visit;
 
 use super::{Node, listeners};

@@ -12,7 +12,7 @@ use skep_cluster::ca::new_unlock_key;
 use skep_cluster::{NodeError, Result};
 use skep_control::membership;
 use skep_model::NodeId;
-use skep_model::node::{Availability, ManagerInfo, Role};
+use skep_model::nodes::node::{Availability, ManagerInfo, Role};
 use skep_store::{Batch, Change};
 
 use super::{Inner, Membership, new_raft_id};
@@ -38,7 +38,7 @@ impl Inner {
         let before = state_files.load()?.ok_or(NodeError::NoSwarm)?;
         let old_id = before.raft_id.ok_or(NodeError::NotManager)?;
         // Validate first, while nothing has stopped yet.
-        skep_model::validate::cluster(&request.spec)?;
+        skep_model::deploys::validate::cluster(&request.spec)?;
         let mut state = SavedState { raft_id: Some(new_raft_id()), alone_from: Some(old_id), ..before.clone() };
         state.listen = address::listen(&request.listen_addr)?;
         state.advertise = self.advertise_alone(request, &before, state.listen)?;

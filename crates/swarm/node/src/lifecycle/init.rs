@@ -8,10 +8,10 @@ use skep_cluster::ca::{NodeKey, Signer, new_tokens, new_unlock_key};
 use skep_cluster::message::RemoteManager;
 use skep_cluster::transport::{LiveTls, TlsMaterial};
 use skep_cluster::{NodeError, Result};
-use skep_model::cluster::{Cluster, DEFAULT_POOL, DEFAULT_SUBNET_SIZE};
-use skep_model::network::NetworkKeys;
-use skep_model::node::{ManagerInfo, Role};
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::network::NetworkKeys;
+use skep_model::nodes::cluster::{Cluster, DEFAULT_POOL, DEFAULT_SUBNET_SIZE};
+use skep_model::nodes::node::{ManagerInfo, Role};
 use skep_model::{ClusterId, NodeId};
 use skep_store::Batch;
 
@@ -30,7 +30,7 @@ impl Inner {
             return self.force_new_cluster(&request).await;
         }
         self.refuse_if_inside()?;
-        skep_model::validate::cluster(&request.spec)?;
+        skep_model::deploys::validate::cluster(&request.spec)?;
         let listen_at = address::listen(&request.listen_addr)?;
         let advertise =
             address::advertise(&request.advertise_addr, self.config.default_advertise.as_deref(), listen_at)?;

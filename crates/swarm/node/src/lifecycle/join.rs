@@ -10,7 +10,7 @@ use skep_cluster::message::{IssueReply, IssueRequest, RemoteManager};
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, fetch_root, pack, unpack};
 use skep_cluster::{NodeError, Result};
 use skep_model::error::RpcCode;
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

@@ -14,9 +14,9 @@ use skep_cluster::message::RemoteManager;
 use skep_cluster::{NodeError, Result};
 use skep_control::recovery::{Prepared, Restorer, Source, prepare};
 use skep_model::NodeId;
+use skep_model::data::volume::Marker;
 use skep_model::error::RpcCode;
-use skep_model::node::Role;
-use skep_model::volume::Marker;
+use skep_model::nodes::node::Role;
 use skep_store::View;
 
 use super::{Inner, Membership, new_raft_id};

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use skep_cluster::ca::Identity;
 use skep_cluster::transport::peer_of;
 use skep_control::membership::role_due;
-use skep_model::cluster::Cluster;
-use skep_model::node::{Node, Role};
+use skep_model::nodes::cluster::Cluster;
+use skep_model::nodes::node::{Node, Role};
 use skep_store::View;
 use tonic::{Request, Status};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use skep_cluster::NodeError;
 use skep_cluster::message::{AttachCall, AttachedAt, DetachCall};
 use skep_control::{AttachmentRequest, Unattachable};
-use skep_model::network::NetworkSpec;
+use skep_model::networking::network::NetworkSpec;
 use skep_model::{NetworkId, NodeId};
 use skep_store::{Batch, Change, LookupError, Refused, Request, View};
 use tonic::Status;

@@ -21,7 +21,7 @@ use skep_cluster::transport::proto::Envelope;
 use skep_consensus::{Consensus, Notice};
 use skep_control::dispatch::{Heard, LivenessTimeouts, Opening, PortProbe, Sessions, Tell, managers};
 use skep_control::{large_swarm, membership};
-use skep_model::node::LEFT_THE_SWARM;
+use skep_model::nodes::node::LEFT_THE_SWARM;
 use skep_model::{NodeId, SessionId, TaskId};
 use skep_store::{Format, Object, View, format};
 use tokio::sync::{mpsc, oneshot};

@@ -7,8 +7,8 @@ use skep_cluster::message::{IssueReply, ManagerLock};
 use skep_cluster::{NodeError, Result};
 use skep_control::membership::role_due;
 use skep_model::NodeId;
-use skep_model::cluster::{ClusterSpec, RootCa};
-use skep_model::node::Role;
+use skep_model::nodes::cluster::{ClusterSpec, RootCa};
+use skep_model::nodes::node::Role;
 
 use super::Manager;
 

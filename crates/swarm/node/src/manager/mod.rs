@@ -42,7 +42,7 @@ use skep_cluster::transport::{Connection, LiveTls, pack, serve_diverting};
 use skep_cluster::{NodeError, Result};
 use skep_consensus::{Consensus, Notice, Peer};
 use skep_model::NodeId;
-use skep_model::node::{ManagerInfo, Node, Reachability};
+use skep_model::nodes::node::{ManagerInfo, Node, Reachability};
 use skep_os::locked;
 use skep_store::{Format, View};
 use tokio::net::TcpListener;

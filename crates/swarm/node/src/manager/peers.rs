@@ -17,7 +17,7 @@ use skep_cluster::message::Pong;
 use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack, unpack};
 use skep_consensus::{Consensus, EventStream, Member, Notice, Peer, Transport, TransportError};
-use skep_model::node::{NodeState, Reachability};
+use skep_model::nodes::node::{NodeState, Reachability};
 use skep_os::locked;
 use skep_store::{Object, Reader, View};
 use tokio::sync::watch;

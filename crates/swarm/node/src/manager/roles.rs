@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use skep_consensus::{Consensus, Error, MemberRole, Peer, ProposeError};
 use skep_control::membership::{self, Members, RoleStep};
-use skep_model::node::{ManagerInfo, Reachability, Role};
+use skep_model::nodes::node::{ManagerInfo, Reachability, Role};
 use skep_model::{NodeId, Timestamp};
 use skep_os::locked;
 use skep_store::{Batch, Change, View};

@@ -19,7 +19,7 @@ use skep_consensus::Consensus;
 use skep_control::dispatch::managers;
 use skep_control::large_swarm::is_large;
 use skep_control::membership;
-use skep_model::node::{ManagerInfo, Role};
+use skep_model::nodes::node::{ManagerInfo, Role};
 use skep_model::{NodeId, TaskId};
 use skep_store::{Batch, Change, Refused, View, format};
 use tokio::sync::mpsc;

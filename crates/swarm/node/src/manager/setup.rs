@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 
 use skep_cluster::{NodeError, Result};
-use skep_model::network::NETWORK_KEY_BYTES;
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::network::NETWORK_KEY_BYTES;
 use tokio::net::TcpListener;
 
 /// Returns a new id each time a host becomes a manager: consensus must never see one twice.

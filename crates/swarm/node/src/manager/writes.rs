@@ -9,7 +9,7 @@ use skep_cluster::transport::{pack, unpack};
 use skep_cluster::{NodeError, Result};
 use skep_consensus::{Leadership, Peer, ProposeError};
 use skep_model::ErrorKind;
-use skep_model::node::Reachability;
+use skep_model::nodes::node::Reachability;
 use skep_store::{Batch, Change, Refused};
 use tokio::time::Instant;
 use tonic::Request;

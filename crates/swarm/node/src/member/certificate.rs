@@ -49,7 +49,7 @@ impl Member {
         let issue = IssueRequest {
             request_pem: key.request_pem()?,
             token: None,
-            availability: skep_model::node::Availability::Active,
+            availability: skep_model::nodes::node::Availability::Active,
             format: self.config.format,
             hostname: self.config.hostname.get(),
         };

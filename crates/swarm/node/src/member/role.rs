@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_agent::role::{ManagerState, RETRY as ROLE_RETRY, RoleAction, RoleState};
 use skep_cluster::Result;
 use skep_cluster::message::RemoteManager;
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 use tokio::sync::watch;
 
 use super::Member;

@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::load::RequestLoad;
-use skep_model::usage::RequestCounts;
+use skep_model::monitoring::usage::RequestCounts;
+use skep_model::routing::load::RequestLoad;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_net::ProxySockets;
 use skep_os::companion::{Companion, Sockets};
 use skep_os::locked;

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use skep_model::assignment::AssignmentSet;
-use skep_model::load::RequestLoad;
-use skep_model::proxy::{Endpoints, RoutedService, files};
+use skep_model::routing::load::RequestLoad;
+use skep_model::routing::proxy::{Endpoints, RoutedService, files};
+use skep_model::worker::assignment::AssignmentSet;
 use skep_net::ProxySockets;
 use skep_os::companion::{self, Service};
 use skep_proxy::{DashboardSlot, Plan, Proxy, RouterCounts, Sockets};

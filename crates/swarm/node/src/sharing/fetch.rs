@@ -8,7 +8,7 @@ use serde_bytes::ByteBuf;
 use skep_boxed::boxed;
 use skep_cluster::message::Question;
 use skep_image::{Attempt, Digest, ImageError, ImageId, Peers};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_model::{NodeId, Timestamp};
 use skep_os::clock::now;
 use skep_os::locked;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use skep_access::{ImageOnNodes, NodeImageQuery};
 use skep_control::stacks::kept_images;
 use skep_image::{ImageError, LookedUp, RegistryAuth, Unpublished};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_store::View;
 
 use super::Sharing;

@@ -8,7 +8,7 @@ use skep_access::{Meaning, NameQuery};
 use skep_control::sharing::{Trust, pin_of_own_task, trust};
 use skep_image::{Digest, ImageError, ImageId, RegistryAuth};
 use skep_model::NodeId;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 use skep_os::locked;
 use tokio::time::{Instant, timeout};
 

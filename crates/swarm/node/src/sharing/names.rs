@@ -12,8 +12,8 @@ use skep_control::stacks::{ImageOrders, kept_images};
 use skep_control::volumes::awaits_image;
 use skep_image::{Distribution, Filters, ImageError, ImageId, RegistryAuth, Unpublished};
 use skep_model::NodeId;
-use skep_model::images::{ImageOrder, pin_of};
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
+use skep_model::worker::images::{ImageOrder, pin_of};
 use skep_store::View;
 
 use super::Sharing;

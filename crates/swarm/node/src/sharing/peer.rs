@@ -13,7 +13,7 @@ use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, pack, unpack};
 use skep_image::{ByteStream, DiffId, LayerSource};
 use skep_model::NodeId;
-use skep_model::cluster::GOSSIP_PORT;
+use skep_model::nodes::cluster::GOSSIP_PORT;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::member::Member;

@@ -9,8 +9,8 @@ use skep_cluster::message::Question;
 use skep_control::logins::Logins;
 use skep_image::{ImageError, ImageId, ImageStore, RegistryAuth};
 use skep_model::NodeId;
-use skep_model::reference::Reference;
-use skep_model::secret::SecretBytes;
+use skep_model::containers::reference::Reference;
+use skep_model::containers::secret::SecretBytes;
 
 use super::Sharing;
 use super::peer::{ANSWER_DEADLINE, Peer};

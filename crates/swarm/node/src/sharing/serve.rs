@@ -12,7 +12,7 @@ use skep_cluster::transport::proto::{Envelope, sharing_server};
 use skep_cluster::transport::{PING_DEADLINE, PING_PERIOD, pack, peer_of, unpack};
 use skep_control::logins::Logins;
 use skep_control::sharing::{Trust, trust};
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
 use tonic::transport::server::{Router, Server};
 use tonic::{Request, Response, Status};
 

@@ -1,7 +1,7 @@
 //! Tests of a manager that has lost its quorum for good and continues alone (`--force-new-cluster`).
 
 use skep_model::ErrorKind;
-use skep_model::node::{NodeState, Role};
+use skep_model::nodes::node::{NodeState, Role};
 
 use super::cluster::{Host, cluster, eventually, running, service};
 use crate::{InitRequest, LocalState};

@@ -3,8 +3,8 @@
 use skep_model::ErrorKind;
 use std::path::PathBuf;
 
-use skep_model::cluster::ClusterSpec;
-use skep_model::node::{NodeState, Role};
+use skep_model::nodes::cluster::ClusterSpec;
+use skep_model::nodes::node::{NodeState, Role};
 
 use super::cluster::{Host, cluster, eventually, running, service};
 use crate::{BackupKey, InitRequest, LocalState, Node, RestoreRequest};

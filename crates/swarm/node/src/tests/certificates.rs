@@ -9,7 +9,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use skep_access::RotateTokens;
 use skep_cluster::ca::Signer;
 use skep_cluster::transport::Connection;
-use skep_model::node::{NodeState, Role};
+use skep_model::nodes::node::{NodeState, Role};
 use skep_store::Change;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
@@ -35,7 +35,7 @@ fn converged(node: &Node) -> usize {
     let root = node.swarm_inspect().unwrap().root_ca;
     let issuer = skep_cluster::ca::issuer_of(root.signing().0).unwrap();
     let nodes = node.node_list().unwrap();
-    let same = |n: &&skep_model::node::Node| {
+    let same = |n: &&skep_model::nodes::node::Node| {
         n.description.tls_issuer_key == issuer.key && n.description.tls_trust_root_pem == root.cert_pem
     };
     nodes.iter().filter(same).count()
@@ -188,7 +188,7 @@ async fn certificates_are_renewed_and_one_that_ran_out_still_comes_back() {
 
 /// Starts a CFSSL server with one endpoint, which serves only members of the swarm. Returns its URL and the number of
 /// certificates that it signed.
-async fn cfssl(root: &skep_model::cluster::RootCa, clients_root: &str) -> (String, Arc<AtomicUsize>) {
+async fn cfssl(root: &skep_model::nodes::cluster::RootCa, clients_root: &str) -> (String, Arc<AtomicUsize>) {
     let key = rcgen::KeyPair::from_pem(&root.key_pem).unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_pem(&root.cert_pem, key).unwrap();
     let own_key = rcgen::KeyPair::generate().unwrap();
@@ -261,8 +261,11 @@ async fn a_ca_elsewhere_signs_for_the_swarm() {
     let theirs = Signer::create_root().unwrap();
     let (url, signed) = cfssl(&theirs, &before.root_ca.cert_pem).await;
     let mut spec = before.spec.clone();
-    spec.external_cas =
-        vec![skep_model::cluster::ExternalCa { url, ca_cert_pem: theirs.cert_pem.clone(), ..Default::default() }];
+    spec.external_cas = vec![skep_model::nodes::cluster::ExternalCa {
+        url,
+        ca_cert_pem: theirs.cert_pem.clone(),
+        ..Default::default()
+    }];
     let root = RootRequest { cert_pem: theirs.cert_pem.clone(), key_pem: String::new() };
     node.swarm_update(before.meta.version, spec, RotateTokens::default(), root).await.unwrap();
     eventually("both have certificates of the other root", 15, || !rotating(node) && converged(node) == 2).await;

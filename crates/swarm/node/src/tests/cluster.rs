@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use skep_cluster::ca::CertificateFiles;
 use skep_cluster::transport::{LiveTls, TlsMaterial};
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::task::{Task, TaskState};
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::Format;
 use tempfile::TempDir;
 

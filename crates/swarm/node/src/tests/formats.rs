@@ -2,7 +2,7 @@
 //! format.
 
 use skep_model::Timestamp;
-use skep_model::node::NodeState;
+use skep_model::nodes::node::NodeState;
 use skep_store::{Batch, Format};
 
 use super::cluster::{Host, eventually, managers};

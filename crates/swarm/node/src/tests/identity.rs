@@ -8,8 +8,8 @@ use skep_cluster::message::{Hello, IssueRequest, LogPart, LogRequest, TaskLog, U
 use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack};
 use skep_control::membership;
-use skep_model::node::{Availability, NodeDescription, NodeState, Role};
-use skep_model::task::{TaskState, TaskStatus};
+use skep_model::nodes::node::{Availability, NodeDescription, NodeState, Role};
+use skep_model::services::task::{TaskState, TaskStatus};
 use skep_model::{ClusterId, NodeId};
 use skep_store::{Batch, Change, Format};
 use tokio::sync::mpsc;
@@ -216,7 +216,7 @@ async fn a_worker_speaks_only_of_itself() {
     let failed =
         |text: &str| TaskStatus { state: TaskState::Failed, message: text.into(), at: now(), ..TaskStatus::default() };
     for task_id in [&foreign, &own] {
-        let report = skep_model::assignment::TaskReport { task_id: task_id.clone(), status: failed("by hand") };
+        let report = skep_model::worker::assignment::TaskReport { task_id: task_id.clone(), status: failed("by hand") };
         up.send(pack(&Up::Reports(vec![report]))).await.unwrap();
     }
     eventually("its own task failed", 5, || view().task(&own).is_none_or(|t| t.status.message == "by hand")).await;
@@ -317,7 +317,7 @@ async fn changes_are_on_record_with_who_asked_and_no_secrets() {
     let node = &hosts[0].node;
     let (_, token) = node.join_token_create(Role::Worker, None, None).await.unwrap();
     let by_alice = async {
-        let data = skep_model::secret::SecretBytes(b"hunter2 and nothing else".to_vec());
+        let data = skep_model::containers::secret::SecretBytes(b"hunter2 and nothing else".to_vec());
         node.secret_create("pin".into(), Default::default(), data, None).await.unwrap();
         node.service_create(service("web", 1)).await.unwrap();
         node.service_remove("web").await.unwrap();

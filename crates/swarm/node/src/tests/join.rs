@@ -5,7 +5,7 @@ use skep_cluster::ca::NodeKey;
 use skep_cluster::message::IssueRequest;
 use skep_cluster::transport::{Connection, pack};
 use skep_model::ErrorKind;
-use skep_model::node::{Availability, NodeState, Role};
+use skep_model::nodes::node::{Availability, NodeState, Role};
 use skep_store::Format;
 use tokio::net::{TcpListener, TcpStream};
 

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use skep_control::dispatch::Gossip as Word;
 use skep_model::NodeId;
-use skep_model::node::NodeState;
-use skep_model::service::ServiceSpec;
-use skep_model::task::Placement;
+use skep_model::nodes::node::NodeState;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::Placement;
 
 use super::cluster::{Host, cluster, eventually, running, service};
 

@@ -2,8 +2,8 @@
 
 use skep_access::RotateTokens;
 use skep_model::ErrorKind;
-use skep_model::cluster::ClusterSpec;
-use skep_model::node::{NodeSpec, Reachability, Role};
+use skep_model::nodes::cluster::ClusterSpec;
+use skep_model::nodes::node::{NodeSpec, Reachability, Role};
 
 use super::cluster::{Host, cluster, eventually, running, service};
 use crate::{InitRequest, LocalState, Node, RootRequest};

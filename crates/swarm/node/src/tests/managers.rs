@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use skep_consensus::MemberRole;
-use skep_model::node::{NodeSpec, NodeState, Reachability, Role};
+use skep_model::nodes::node::{NodeSpec, NodeState, Reachability, Role};
 use skep_store::{Batch, Change};
 
 use super::cluster::{Host, cluster, eventually, managers, running, service};
@@ -355,12 +355,12 @@ async fn a_manager_taken_out_while_it_was_away_and_wanted_again_comes_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_whose_answer_died_with_the_leader_is_answered_with_what_became_of_it() {
     let mut hosts = managers(3).await;
-    let secret = skep_model::secret::Secret {
+    let secret = skep_model::containers::secret::Secret {
         id: skep_model::SecretId::from_bits(7),
         meta: Default::default(),
         name: "once".into(),
         labels: Default::default(),
-        data: skep_model::secret::SecretBytes(b"x".to_vec()),
+        data: skep_model::containers::secret::SecretBytes(b"x".to_vec()),
         templating: None,
         version: None,
     };

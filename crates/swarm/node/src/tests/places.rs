@@ -2,7 +2,7 @@
 
 use skep_cluster::message::AttachCall;
 use skep_model::ContainerId;
-use skep_model::network::NetworkSpec;
+use skep_model::networking::network::NetworkSpec;
 use skep_store::{Batch, Change};
 
 use super::cluster::cluster;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use skep_model::Timestamp;
-use skep_model::node::{Availability, NodeState, Role};
-use skep_model::service::Mode;
+use skep_model::nodes::node::{Availability, NodeState, Role};
+use skep_model::services::service::Mode;
 
 use super::cluster::{Host, cluster, eventually, running, service};
 use crate::{EventAction, EventKind, LocalState, LogRequest};
@@ -75,8 +75,10 @@ async fn a_task_that_ends_is_restarted_by_policy() {
     let hosts = cluster(0).await;
     let manager = &hosts[0].node;
     let mut spec = service("web", 1);
-    spec.task.restart =
-        Some(skep_model::task::RestartPolicy { delay: Some(Duration::from_millis(100)), ..Default::default() });
+    spec.task.restart = Some(skep_model::services::task::RestartPolicy {
+        delay: Some(Duration::from_millis(100)),
+        ..Default::default()
+    });
     manager.service_create(spec).await.unwrap();
     eventually("it runs", 10, || running(manager).len() == 1).await;
     let first = running(manager)[0].id.clone();
@@ -112,7 +114,7 @@ async fn a_drained_node_is_emptied() {
     eventually("4 tasks run", 10, || running(manager).len() == 4).await;
     loop {
         let node = manager.node_inspect("node2").unwrap();
-        let spec = skep_model::node::NodeSpec { availability: Availability::Drain, ..node.spec };
+        let spec = skep_model::nodes::node::NodeSpec { availability: Availability::Drain, ..node.spec };
         if manager.node_update("node2", node.meta.version, spec).await.is_ok() {
             break;
         }
@@ -169,7 +171,7 @@ async fn a_worker_is_promoted_and_demoted() {
     let manager = &hosts[0].node;
     let set_role = async |role| loop {
         let node = manager.node_inspect("node2").unwrap();
-        let spec = skep_model::node::NodeSpec { role, ..node.spec };
+        let spec = skep_model::nodes::node::NodeSpec { role, ..node.spec };
         // The node's own updates change its version as well; clients retry.
         match manager.node_update("node2", node.meta.version, spec).await {
             Err(error) if error.to_string().contains("update out of sequence") => {}

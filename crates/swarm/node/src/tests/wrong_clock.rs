@@ -6,8 +6,8 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpos
 use skep_cluster::ca::CertificateFiles;
 use skep_cluster::transport::Connection;
 use skep_model::Timestamp;
-use skep_model::cluster::RootCa;
-use skep_model::node::{NodeState, Role};
+use skep_model::nodes::cluster::RootCa;
+use skep_model::nodes::node::{NodeState, Role};
 use tonic::Code;
 
 use super::cluster::{Host, cluster, eventually, managers};

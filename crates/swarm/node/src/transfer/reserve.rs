@@ -4,7 +4,7 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-use skep_model::disk::{Mark, Space};
+use skep_model::nodes::disk::{Mark, Space};
 
 /// The disk is measured again after this many bytes.
 const STEP_BYTES: usize = 1 << 20;

@@ -12,8 +12,8 @@ use skep_agent::volumes::standby::granted_pause;
 use skep_cluster::message::{UpdateAnswer, UpdateRequest};
 use skep_engine::Engine;
 use skep_model::NodeId;
+use skep_model::data::volume::Marker;
 use skep_model::error::sentence;
-use skep_model::volume::Marker;
 use skep_os::locked;
 use tokio::sync::oneshot;
 

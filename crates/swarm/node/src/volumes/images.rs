@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_agent::spec::PullRequest;
-use skep_model::volume::{Duty, ImagePull};
+use skep_model::data::volume::{Duty, ImagePull};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::orders::Orders;

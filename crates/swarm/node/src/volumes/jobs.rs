@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_agent::backups::JobStates;
-use skep_model::backup::{JobResult, JobState};
+use skep_model::data::backup::{JobResult, JobState};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::report;

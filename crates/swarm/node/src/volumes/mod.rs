@@ -37,9 +37,9 @@ use std::time::Duration;
 use skep_cluster::transport::proto::volumes_server::VolumesServer;
 use skep_drbd::Replicas;
 use skep_engine::Engine;
+use skep_model::data::volume::replication::PairPhase;
+use skep_model::data::volume::{Duty, VolumeOrder, departure};
 use skep_model::error::sentence;
-use skep_model::volume::replication::PairPhase;
-use skep_model::volume::{Duty, VolumeOrder, departure};
 use skep_os::locked;
 use tokio_util::task::AbortOnDropHandle;
 

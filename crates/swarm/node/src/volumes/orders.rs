@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::volume::{Marker, VolumeOrder};
+use skep_model::data::volume::{Marker, VolumeOrder};
 use tokio::sync::watch;
 
 use crate::agent_loop::Assignments;

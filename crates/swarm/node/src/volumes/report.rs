@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_agent::backups::JobStates;
-use skep_model::backup::JobState;
-use skep_model::volume::{ArrivalState, Duty, HostVolumes, MAX_REPORTED};
+use skep_model::data::backup::JobState;
+use skep_model::data::volume::{ArrivalState, Duty, HostVolumes, MAX_REPORTED};
 
 use super::orders::Orders;
 
@@ -91,7 +91,7 @@ pub(super) fn look_again_after(disk: &HostVolumes, orders: &Orders) -> Option<Du
 
 #[cfg(test)]
 mod tests {
-    use skep_model::volume::{LocalVolume, StandbyCopy, VolumeOrder};
+    use skep_model::data::volume::{LocalVolume, StandbyCopy, VolumeOrder};
     use skep_model::{Labels, VolumeId};
 
     use super::*;

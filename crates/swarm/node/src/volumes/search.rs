@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use nix::sys::statfs::statfs;
 use skep_engine::volume::{VolumeStore, has_files};
-use skep_model::volume::search::{SearchAnswer, SearchOutcome, Searches, is_folder};
+use skep_model::data::volume::search::{SearchAnswer, SearchOutcome, Searches, is_folder};
 use skep_os::blocking;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};

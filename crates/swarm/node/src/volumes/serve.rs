@@ -16,7 +16,7 @@ use skep_cluster::transport::{pack, unpack};
 use skep_engine::Engine;
 use skep_mirror::{Hooks, RoundKind};
 use skep_model::NodeId;
-use skep_model::volume::{Duty, Grant, VolumeOrder};
+use skep_model::data::volume::{Duty, Grant, VolumeOrder};
 use skep_os::locked;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -284,7 +284,7 @@ impl volumes_server::Volumes for Source {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::volume::Marker;
+    use skep_model::data::volume::Marker;
     use skep_model::{Labels, VolumeId};
 
     use super::*;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use skep_engine::volume::VolumeStore;
-use skep_model::volume::{HostVolumes, Marker, ReplacedFiles};
+use skep_model::data::volume::{HostVolumes, Marker, ReplacedFiles};
 
 /// A new volume is measured after its task has started, which the walk would slow down.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
@@ -116,7 +116,7 @@ impl Sizes {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::volume::{LocalVolume, SetAsideCopy};
+    use skep_model::data::volume::{LocalVolume, SetAsideCopy};
 
     use super::*;
 

@@ -126,7 +126,7 @@ impl<S: Read + Write + Send> StandbyCopies<S> {
 mod tests {
     use std::os::unix::net::UnixStream;
 
-    use skep_model::volume::Marker;
+    use skep_model::data::volume::Marker;
     use skep_model::{Labels, VolumeId};
 
     use super::*;

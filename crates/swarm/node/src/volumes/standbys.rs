@@ -8,7 +8,7 @@ use std::time::Duration;
 use skep_agent::volumes::standby::{Group, groups, must_end};
 use skep_engine::volume::VolumeStore;
 use skep_mirror::Progress;
-use skep_model::volume::{HostVolumes, StandbyCopy};
+use skep_model::data::volume::{HostVolumes, StandbyCopy};
 use skep_os::in_background;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use skep_agent::volumes::{Step, is_first_use, is_replaced, next_step};
 use skep_engine::volume::{HostFolder, VolumeError, VolumeStore};
+use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::data::volume::{Duty, HostVolumes, Origin, VolumeOrder};
 use skep_model::error::sentence;
-use skep_model::volume::mounts::FOLDER_LABEL;
-use skep_model::volume::{Duty, HostVolumes, Origin, VolumeOrder};
 
 use super::orders::Orders;
 
@@ -144,7 +144,7 @@ fn take(store: &VolumeStore, name: &str, order: &VolumeOrder, step: &Step) -> Re
 #[cfg(test)]
 mod tests {
     use skep_engine::volume::Access;
-    use skep_model::volume::{Duty, Origin};
+    use skep_model::data::volume::{Duty, Origin};
     use skep_model::{Labels, Timestamp, VolumeId};
 
     use super::*;

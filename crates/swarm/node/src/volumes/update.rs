@@ -15,7 +15,7 @@ use skep_cluster::message::{CopyRequest, UpdateAnswer, UpdateRequest};
 use skep_cluster::transport::Connection;
 use skep_engine::volume::VolumeStore;
 use skep_mirror::Progress;
-use skep_model::volume::Duty;
+use skep_model::data::volume::Duty;
 use skep_os::{blocking, in_background, locked};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

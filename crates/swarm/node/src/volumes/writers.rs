@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use skep_agent::spec::LABEL_SERVICE_ID;
 use skep_engine::Engine;
-use skep_model::assignment::AssignmentSet;
-use skep_model::volume::Grant;
+use skep_model::data::volume::Grant;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{ServiceId, TaskId};
 use tokio::sync::watch;
 use tokio::time::Instant;

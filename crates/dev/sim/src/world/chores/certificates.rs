@@ -8,8 +8,8 @@ use skep_control::certificates::{Facts, Inquiry, Keeper, Lane, Order, Refusal, S
 use skep_control::dispatch::assignments;
 use skep_control::routing::Routing;
 use skep_model::Timestamp;
-use skep_model::certificate::{Certificate, Challenge};
 use skep_model::resource::Resource;
+use skep_model::routing::certificate::{Certificate, Challenge};
 use skep_routes::certificates::Validity;
 use skep_store::Event as StoreEvent;
 

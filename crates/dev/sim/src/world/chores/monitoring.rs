@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::alerts::SentAlerts;
-use skep_model::node::{Availability, NodeState};
-use skep_model::overview::Overview;
-use skep_model::usage::{Sample, Usage};
+use skep_model::monitoring::alerts::SentAlerts;
+use skep_model::monitoring::overview::Overview;
+use skep_model::monitoring::usage::{Sample, Usage};
+use skep_model::nodes::node::{Availability, NodeState};
 use skep_monitor::alerts::{NO_LEADER, problems};
 use skep_monitor::notices::{DEBOUNCE, Notifier};
 use skep_monitor::sampling::{Round, SHORT_PERIOD, Sampler};
@@ -135,7 +135,7 @@ impl World {
 
     pub(super) fn monitoring_settled(&mut self, leader: HostId) -> Holds {
         let view = self.log.view(leader);
-        let is_down = |node: &&std::sync::Arc<skep_model::node::Node>| node.status.state == NodeState::Down;
+        let is_down = |node: &&std::sync::Arc<skep_model::nodes::node::Node>| node.status.state == NodeState::Down;
         for manager in self.all_managers() {
             let usage = self.overview(manager).usage;
             for node in view.nodes().filter(|node| node.status.state == NodeState::Ready) {

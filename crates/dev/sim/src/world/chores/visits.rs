@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use skep_control::visits::{Order, Report};
-use skep_model::explain::Listener;
-use skep_model::verdict::{FaultSource, HostAnswer, PageAnswer, SiteVerdict};
+use skep_model::monitoring::explain::Listener;
+use skep_model::monitoring::verdict::{FaultSource, HostAnswer, PageAnswer, SiteVerdict};
 
 use super::Chore;
 use crate::HostId;

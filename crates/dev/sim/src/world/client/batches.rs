@@ -3,14 +3,14 @@
 use ipnet::Ipv4Net;
 use skep_access::Intent;
 use skep_control::{IdSource, membership};
-use skep_model::access::{self, Token};
-use skep_model::cluster::JoinTokens;
-use skep_model::network::{Network, NetworkSpec};
-use skep_model::node::{Availability, Node, NodeSpec, NodeState, Role};
+use skep_model::admin::access::{self, Token};
+use skep_model::containers::secret::{Secret, SecretBytes};
+use skep_model::networking::network::{Network, NetworkSpec};
+use skep_model::nodes::cluster::JoinTokens;
+use skep_model::nodes::node::{Availability, Node, NodeSpec, NodeState, Role};
 use skep_model::resource::Resource;
-use skep_model::secret::{Secret, SecretBytes};
-use skep_model::service::{Mode, Service, ServiceSpec, UpdateState, UpdateStatus};
-use skep_model::task::Placement;
+use skep_model::services::service::{Mode, Service, ServiceSpec, UpdateState, UpdateStatus};
+use skep_model::services::task::Placement;
 use skep_model::{Labels, Meta, NetworkId, SecretId, ServiceId, Timestamp};
 use skep_store::{Batch, Change, ObjectKey, View};
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use skep_model::NetworkId;
-use skep_model::network::Network;
-use skep_model::node::Node;
-use skep_model::service::Service;
-use skep_model::task::Task;
+use skep_model::networking::network::Network;
+use skep_model::nodes::node::Node;
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 
 use super::{Entry, Holds, Invariant, State};
 

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Timestamp;
-use skep_model::automation::images::{self, ImageStage};
-use skep_model::automation::placement::PRIORITY_LABEL;
-use skep_model::automation::scale::Scale;
-use skep_model::automation::{AutomationRecord, Policy, is_asked_for};
+use skep_model::deploys::automation::images::{self, ImageStage};
+use skep_model::deploys::automation::placement::PRIORITY_LABEL;
+use skep_model::deploys::automation::scale::Scale;
+use skep_model::deploys::automation::{AutomationRecord, Policy, is_asked_for};
 use skep_model::resource::Resource;
-use skep_model::service::{Service, UpdateState};
-use skep_model::task::{Task, TaskState};
+use skep_model::services::service::{Service, UpdateState};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::Object;
 
 use super::{Entry, Holds, Invariant, State, TAG};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::backup::{BackupHistory, BackupTarget, Snapshot, Target};
+use skep_model::data::backup::{BackupHistory, BackupTarget, Snapshot, Target};
 use skep_model::resource::ONLY;
 use skep_store::View;
 

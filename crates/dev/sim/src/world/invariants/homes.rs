@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::service::{Service, UpdateState};
-use skep_model::task::{Task, TaskSpec};
-use skep_model::volume::{Home, HostVolumes, Origin, Volume};
+use skep_model::data::volume::{Home, HostVolumes, Origin, Volume};
+use skep_model::nodes::node::{Availability, Node, NodeState};
+use skep_model::services::service::{Service, UpdateState};
+use skep_model::services::task::{Task, TaskSpec};
 use skep_store::View;
 
 use super::{Holds, Invariant, Settled};

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::ServiceId;
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::pod::JOB_UID_LABELS;
-use skep_model::service::Mode;
-use skep_model::task::{RestartCondition, TaskState};
+use skep_model::nodes::node::{Availability, Node, NodeState};
+use skep_model::services::pod::JOB_UID_LABELS;
+use skep_model::services::service::Mode;
+use skep_model::services::task::{RestartCondition, TaskState};
 use skep_store::{Object, SlotKey};
 
 use super::replicas::waiting_for_an_address;

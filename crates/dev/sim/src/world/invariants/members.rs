@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::node::{NodeState, Role};
+use skep_model::nodes::node::{NodeState, Role};
 
 use super::{Holds, Invariant, Settled};
 use crate::world::roles::seats;

@@ -40,14 +40,14 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use skep_agent::attachments::Key;
-use skep_model::access::Token;
-use skep_model::automation::AutomationRecord;
-use skep_model::cluster::JoinTokens;
-use skep_model::network::Network;
-use skep_model::node::Node;
-use skep_model::service::Service;
-use skep_model::task::Task;
-use skep_model::volume::Volume;
+use skep_model::admin::access::Token;
+use skep_model::data::volume::Volume;
+use skep_model::deploys::automation::AutomationRecord;
+use skep_model::networking::network::Network;
+use skep_model::nodes::cluster::JoinTokens;
+use skep_model::nodes::node::Node;
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 use skep_model::{NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 use skep_store::{Batch, Event, Object, View};
 

@@ -1,7 +1,7 @@
 //! Invariant: once the world has settled, there is no task without a service and no container without a task.
 
-use skep_model::task::Task;
-use skep_model::volume::Volume;
+use skep_model::data::volume::Volume;
+use skep_model::services::task::Task;
 use skep_store::View;
 
 use super::{Holds, Invariant, Settled};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::NodeId;
-use skep_model::backup::{BackupRun, Job};
+use skep_model::data::backup::{BackupRun, Job};
 use skep_store::View;
 
 use super::{Holds, Invariant};

@@ -1,7 +1,7 @@
 //! Invariant: no task stays frozen for a backup beyond its time limit. A freeze has the shortest limit of the jobs that
 //! share it, and a working daemon ends the freeze by itself.
 
-use skep_model::backup::{Job, Method};
+use skep_model::data::backup::{Job, Method};
 
 use super::{Holds, Invariant};
 use crate::world::volumes::CopyEvent;

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use skep_agent::attachments::Key;
 use skep_model::NodeId;
-use skep_model::node::NodeState;
+use skep_model::nodes::node::NodeState;
 
 use super::{Entry, Holds, Invariant, Settled, State};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::service::PublishMode;
+use skep_model::services::service::PublishMode;
 
 use super::{Entry, Holds, Invariant};
 

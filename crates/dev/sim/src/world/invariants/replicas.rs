@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use skep_model::NetworkId;
-use skep_model::network::Network;
-use skep_model::node::NodeState;
-use skep_model::service::{Mode, Service, UpdateState};
-use skep_model::task::{RestartCondition, Task, TaskState};
+use skep_model::networking::network::Network;
+use skep_model::nodes::node::NodeState;
+use skep_model::services::service::{Mode, Service, UpdateState};
+use skep_model::services::task::{RestartCondition, Task, TaskState};
 use skep_store::View;
 
 use super::{Holds, Invariant, Settled, addresses, homes};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::TaskId;
-use skep_model::backup::{BackupRun, Work};
+use skep_model::data::backup::{BackupRun, Work};
 use skep_store::View;
 
 use super::{Holds, Invariant};

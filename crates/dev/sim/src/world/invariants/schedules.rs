@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::policy::{HOOK_LABEL, SCHEDULE_LABEL};
-use skep_model::backup::{BackupHistory, BackupRun, BackupTarget, SWARM_STATE, Work};
-use skep_model::node::NodeState;
+use skep_model::data::backup::policy::{HOOK_LABEL, SCHEDULE_LABEL};
+use skep_model::data::backup::{BackupHistory, BackupRun, BackupTarget, SWARM_STATE, Work};
+use skep_model::data::volume::{Home, HostVolumes, Volume};
+use skep_model::nodes::node::NodeState;
 use skep_model::resource::ONLY;
-use skep_model::service::Service;
-use skep_model::volume::{Home, HostVolumes, Volume};
+use skep_model::services::service::Service;
 use skep_store::View;
 
 use super::{Holds, Invariant, Settled};

@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::ServiceId;
+use skep_model::deploys::stack::plan::{PlannedAction, StackPlan};
+use skep_model::deploys::stack::{Condition, Content, Origin, Outcome, Phase, Revision, Stack, StackStatus};
 use skep_model::resource::Resource;
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::stack::plan::{PlannedAction, StackPlan};
-use skep_model::stack::{Condition, Content, Origin, Outcome, Phase, Revision, Stack, StackStatus};
-use skep_model::task::{Task, TaskState};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{Object, SlotKey};
 
 use super::{Entry, Holds, Invariant, Settled, State, TAG};

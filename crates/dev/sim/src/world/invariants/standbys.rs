@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::node::NodeState;
-use skep_model::volume::{HostVolumes, Volume};
+use skep_model::data::volume::{HostVolumes, Volume};
+use skep_model::nodes::node::NodeState;
 
 use super::schedules::is_at_home;
 use super::{Holds, Invariant, Settled};

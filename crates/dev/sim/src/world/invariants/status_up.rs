@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use skep_model::TaskId;
-use skep_model::task::TaskState;
+use skep_model::services::task::TaskState;
 use skep_store::Object;
 
 use super::{Entry, Holds, Invariant};

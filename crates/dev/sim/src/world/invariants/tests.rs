@@ -39,9 +39,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_control::membership;
-use skep_model::node::{Availability, Role};
-use skep_model::service::{EndpointSpec, PortConfig, Service, ServiceSpec};
-use skep_model::task::{NetworkAttachment, RestartPolicy, Task, TaskState};
+use skep_model::nodes::node::{Availability, Role};
+use skep_model::services::service::{EndpointSpec, PortConfig, Service, ServiceSpec};
+use skep_model::services::task::{NetworkAttachment, RestartPolicy, Task, TaskState};
 use skep_model::{NetworkId, ServiceId, TaskId, Timestamp};
 use skep_store::{Batch, Change, Event, NewTask, Object, Store, View};
 
@@ -341,7 +341,7 @@ fn a_manager_without_a_vote_and_a_vote_without_a_manager_are_noticed() {
     let node = small.store.read().nodes().next().unwrap().clone();
     members::Members.settled(&Settled { managers: Vec::new(), ..small.settled() }).unwrap_err();
     broken(members::Members.settled(&small.settled()), "1 hosts manage, of 0");
-    let spec = skep_model::node::NodeSpec { role: Role::Manager, ..node.spec.clone() };
+    let spec = skep_model::nodes::node::NodeSpec { role: Role::Manager, ..node.spec.clone() };
     small.apply(vec![Change::SetNodeSpec { node_id: node.id.clone(), spec }]);
     broken(members::Members.settled(&small.settled()), "n1 shall be a Manager and is not");
     small.apply(membership::joined(&node, crate::world::roles::manager_info(HostId(0), 1)));
@@ -355,8 +355,9 @@ fn a_manager_without_a_vote_and_a_vote_without_a_manager_are_noticed() {
 
 #[test]
 fn a_job_that_runs_again_and_one_that_is_not_completed_are_noticed() {
-    let mut small =
-        Small::new(|s| s.mode = skep_model::service::Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
+    let mut small = Small::new(|s| {
+        s.mode = skep_model::services::service::Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 }
+    });
     let (task, made) = small.task(1, false);
     let mut done = (*task).clone();
     done.status.state = TaskState::Complete;
@@ -375,7 +376,7 @@ fn a_container_that_lives_without_its_address_is_noticed() {
     let small = Small::new(|_| {});
     let (network, container) = (NetworkId::from_bits(1), skep_model::ContainerId::from_bits([1, 1]));
     let (key, address) = ((network.clone(), container.clone()), Ipv4Addr::new(10, 0, 1, 2));
-    let spec = skep_model::network::NetworkSpec { name: "net".into(), ..Default::default() };
+    let spec = skep_model::networking::network::NetworkSpec { name: "net".into(), ..Default::default() };
     let mut with = Network::new(network.clone(), spec);
     let state = |network: &Network| State {
         networks: [(network.id.clone(), Arc::new(network.clone()))].into(),
@@ -383,8 +384,11 @@ fn a_container_that_lives_without_its_address_is_noticed() {
     };
     let (without, view) = (state(&with), small.store.view());
     let node: NodeId = "n1".parse().unwrap();
-    let attachment =
-        skep_model::network::Attachment { node_id: "n1".parse().unwrap(), address: Some(address), names: Vec::new() };
+    let attachment = skep_model::networking::network::Attachment {
+        node_id: "n1".parse().unwrap(),
+        address: Some(address),
+        names: Vec::new(),
+    };
     with.attachments.insert(container.clone(), attachment);
     let with = state(&with);
 

@@ -2,9 +2,9 @@
 //! is left (ADR 0054). After the faults end, each volume is as its labels ask. `newest_data` checks that no write is
 //! lost.
 
+use skep_model::data::volume::replication::PairPhase;
+use skep_model::data::volume::{HostVolumes, Volume};
 use skep_model::resource::Stored;
-use skep_model::volume::replication::PairPhase;
-use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
 
 use super::{Holds, Invariant, Settled};

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::node::{Availability, NodeState};
-use skep_model::service::{Mode, Service};
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::Volume;
-use skep_model::workload::{
+use skep_model::data::volume::Volume;
+use skep_model::kubernetes::workload::{
     JobOutcome, JobRules, OrdinalRules, PodCount, Remains, RolloutPhase, RolloutStrategy, WorkloadRules,
 };
+use skep_model::nodes::node::{Availability, NodeState};
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{Batch, Store, View};
 
 use super::{Holds, Invariant, Settled};

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use skep_model::volume::replication::DiskState;
+use skep_model::data::volume::replication::DiskState;
 
 pub(super) use self::steps::{BlockDue, BlockKeeper};
 use super::disk::drbd::{Drbd, Wire, Written};

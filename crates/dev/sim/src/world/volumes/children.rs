@@ -3,7 +3,7 @@
 
 use skep_agent::backups::Event;
 use skep_model::Timestamp;
-use skep_model::backup::{Consistency, Job, JobOrder, JobResult, Method, Snapshot, Target};
+use skep_model::data::backup::{Consistency, Job, JobOrder, JobResult, Method, Snapshot, Target};
 
 use super::target::{Saved, snapshot_id, tidy};
 use super::{Capture, CopyEvent, Folder, Restored, Stage};

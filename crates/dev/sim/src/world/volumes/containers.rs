@@ -5,8 +5,8 @@
 
 use skep_agent::volumes::may_use;
 use skep_model::TaskId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::task::{ContainerSpec, Task};
+use skep_model::services::task::{ContainerSpec, Task};
+use skep_model::worker::assignment::AssignmentSet;
 
 use super::{DataEvent, Mounter, Volumes};
 use crate::HostId;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_agent::volumes::fetch::{Event, Fetch, Step, Summary, is_last_due};
 use skep_agent::volumes::must_fetch;
 use skep_agent::volumes::round::{Failure, Round};
-use skep_model::volume::{Arrival, ArrivalState, Duty};
+use skep_model::data::volume::{Arrival, ArrivalState, Duty};
 
 use super::link::{Link, Obstacle, POLL};
 use super::{Folder, Stage, VolumeDue, Writes};

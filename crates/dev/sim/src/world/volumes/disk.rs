@@ -7,8 +7,8 @@ mod generations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_model::volume::replication::CopyNote;
-use skep_model::volume::{HostVolumes, LocalVolume, Marker, SetAsideCopy, StandbyCopy};
+use skep_model::data::volume::replication::CopyNote;
+use skep_model::data::volume::{HostVolumes, LocalVolume, Marker, SetAsideCopy, StandbyCopy};
 use skep_model::{TaskId, Timestamp};
 
 use self::drbd::Drbd;

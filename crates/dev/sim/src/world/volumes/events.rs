@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_agent::backups::Orders;
-use skep_model::backup::RunOrder;
+use skep_model::data::backup::RunOrder;
 use skep_model::{NodeId, ServiceId, TaskId};
 use skep_store::View;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_agent::backups::{Event, JobStates, Jobs, Orders, Step};
-use skep_model::backup::BackupRun;
-use skep_model::volume::Volume;
+use skep_model::data::backup::BackupRun;
+use skep_model::data::volume::Volume;
 
 use super::children::{Child, Work};
 use super::{CopyEvent, Stage, VolumeDue};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use skep_agent::volumes::round::Failure;
-use skep_model::volume::Duty;
+use skep_model::data::volume::Duty;
 
 use super::Folder;
 use crate::HostId;

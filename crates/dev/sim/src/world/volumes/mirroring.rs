@@ -11,7 +11,7 @@ use skep_agent::volumes::round::{Failure, Round};
 use skep_agent::volumes::standby::{Group, granted_pause, groups};
 use skep_agent::volumes::update::{Answer, Event, Step, Updates};
 use skep_model::Timestamp;
-use skep_model::volume::HostVolumes;
+use skep_model::data::volume::HostVolumes;
 
 use super::disk::StandbyFolder;
 use super::link::{Link, Obstacle, POLL};

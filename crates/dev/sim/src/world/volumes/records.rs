@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::node::NodeState;
+use skep_model::data::volume::{Home, Volume, VolumeStatus};
+use skep_model::nodes::node::NodeState;
 use skep_model::resource::Stored;
-use skep_model::task::{Task, TaskState};
-use skep_model::volume::{Home, Volume, VolumeStatus};
+use skep_model::services::task::{Task, TaskState};
 use skep_model::{NodeId, TaskId};
 use skep_store::{Batch, Change, Event, Object, View};
 

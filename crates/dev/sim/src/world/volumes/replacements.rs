@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_model::Timestamp;
+use skep_model::data::volume::{Home, Origin, Volume, VolumeStatus};
 use skep_model::resource::Stored;
-use skep_model::volume::{Home, Origin, Volume, VolumeStatus};
 use skep_store::View;
 
 use super::{Capture, CopyEvent, DataEvent, Folder, Stage};

@@ -1,6 +1,6 @@
 //! Watches the backups and restores in the replicated log, and writes their progress to the run's trace.
 
-use skep_model::backup::{BackupRun, Stage as RunStage, Work};
+use skep_model::data::backup::{BackupRun, Stage as RunStage, Work};
 use skep_store::View;
 
 use super::target::snapshot_id;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::backup::{Credential, JobResult, RecoveryKey, Retention, Snapshot, Target};
+use skep_model::data::backup::{Credential, JobResult, RecoveryKey, Retention, Snapshot, Target};
 
 use super::disk::Capture;
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use skep_api::body::Body as _;
 use skep_api::service::ServiceSpec;
 use skep_compose::{MemoryFiles, Options, limits};
-use skep_model::shipped::{FileTree, MAX_TREE_BYTES};
+use skep_model::containers::shipped::{FileTree, MAX_TREE_BYTES};
 
 use super::{assert_linear, assert_linear_in_bytes, list, named, nested};
 

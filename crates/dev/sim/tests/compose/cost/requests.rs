@@ -6,11 +6,11 @@ use std::time::Duration;
 use serde_json::json;
 use skep_access::{BlobKind, Intent, Selection, TargetAddress, TargetRequest};
 use skep_control::membership;
-use skep_model::backup::{BackupRun, MAX_VOLUMES_PER_RUN, Stage};
-use skep_model::inventory::{Inventory, MAX_REPORTED};
-use skep_model::node::Role;
-use skep_model::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretBytes};
-use skep_model::stack::Outcome;
+use skep_model::containers::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretBytes};
+use skep_model::data::backup::{BackupRun, MAX_VOLUMES_PER_RUN, Stage};
+use skep_model::deploys::stack::Outcome;
+use skep_model::nodes::inventory::{Inventory, MAX_REPORTED};
+use skep_model::nodes::node::Role;
 
 use super::{assert_linear, assert_linear_in_bytes, growth_of, named};
 use crate::swarm::{Swarm, address, node_id};

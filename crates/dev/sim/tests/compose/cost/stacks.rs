@@ -3,15 +3,15 @@
 use std::cell::Cell;
 
 use serde_json::{Value, json};
-use skep_model::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST};
-use skep_model::stack::Outcome;
+use skep_model::deploys::stack::Outcome;
+use skep_model::services::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST};
 
 use super::{MAX_GROWTH, growth_of, named};
 use crate::swarm::Swarm;
 
 const MAX_SERVICES: usize = 500;
 /// The most that a host reports.
-const MAX_VOLUMES: usize = skep_model::volume::MAX_REPORTED;
+const MAX_VOLUMES: usize = skep_model::data::volume::MAX_REPORTED;
 /// With its default network, the stack has 2,000 objects.
 const MAX_OBJECTS: usize = 1999;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
-use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_model::data::volume::mounts::FOLDER_LABEL;
 use skep_provision::host::quoted;
 use skep_provision::json::{items, name, text};
 use skep_provision::protocol::Request;

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
-use skep_model::encryption::is_public;
-use skep_model::extras::volumes::is_generated_name;
+use skep_model::networking::encryption::is_public;
+use skep_model::services::extras::volumes::is_generated_name;
 use skep_provision::json::{items, name, text};
 use skep_provision::network::{self, DATA_PATH_PORT, Port};
 use skep_provision::protocol::Request;

@@ -13,8 +13,8 @@ use hyper::StatusCode;
 use hyper::body::Frame;
 use serde_json::Value;
 use skep_compose::path::{file_name, join, parent};
-use skep_model::overview::VolumeRow;
-use skep_model::storage::is_within;
+use skep_model::monitoring::overview::VolumeRow;
+use skep_model::services::storage::is_within;
 use tokio_util::io::ReaderStream;
 
 use crate::api::{Api, decode, query};

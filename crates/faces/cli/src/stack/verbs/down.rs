@@ -5,7 +5,7 @@ use anyhow::ensure;
 use clap::Args;
 use hyper::StatusCode;
 use serde_json::Value;
-use skep_model::overview::{StackDetail, VolumeRow};
+use skep_model::monitoring::overview::{StackDetail, VolumeRow};
 
 use super::lifecycle::{self, StopFlags};
 use crate::api::{Api, refusal};

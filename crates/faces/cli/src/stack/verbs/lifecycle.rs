@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::Args;
 use skep_api::stack::ChoreReply;
-use skep_model::overview::{HealthState, ServiceRowMode, StackMember};
-use skep_model::task::USUAL_STOP;
+use skep_model::monitoring::overview::{HealthState, ServiceRowMode, StackMember};
+use skep_model::services::task::USUAL_STOP;
 
 use crate::api::{Api, PATIENCE, is_temporary, query};
 use crate::comeback::{Comeback, POLL_PERIOD, is_back};
@@ -92,7 +92,7 @@ pub(super) async fn start(api: &Api, stack: &str, flags: StartFlags) -> anyhow::
 
 /// Starts the services of a preview that sleeps.
 pub(super) async fn wake(api: &Api, stack: &str) -> anyhow::Result<()> {
-    if skep_model::stack::previews::split(stack).is_none() {
+    if skep_model::deploys::stack::previews::split(stack).is_none() {
         return Ok(());
     }
     let (detail, _) = members::with_tasks(api, stack).await?;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::{ArgAction, Args};
 use skep_api::container::ExecCreate;
-use skep_model::container::StringOrList;
+use skep_model::containers::container::StringOrList;
 
 use crate::api::Api;
 use crate::stack::members;

@@ -9,8 +9,8 @@ use clap::Args;
 use serde_json::{Value, json};
 use skep_api::stack::ChoreReply;
 use skep_api::task::Task;
-use skep_model::stack::chores::{RUN_LEASE, RunRequest};
-use skep_model::task_error::START_FAILED;
+use skep_model::deploys::stack::chores::{RUN_LEASE, RunRequest};
+use skep_model::services::task_error::START_FAILED;
 use tokio::time::sleep;
 
 use super::process::ProcessFlags;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use skep_compose::Options;
-use skep_model::stack::chores::RunRequest;
+use skep_model::deploys::stack::chores::RunRequest;
 use skep_model::text::NO_SERVICE;
 use skep_translate::ProjectRun;
 

@@ -1,8 +1,8 @@
 //! Finds a user's name and role in the claims, in the shapes that providers give them.
 
 use serde_json::Value;
-use skep_model::access::Role;
-use skep_model::settings::{OIDC_CLAIM, OIDC_EMAIL_DOMAINS, Settings};
+use skep_model::admin::access::Role;
+use skep_model::admin::settings::{OIDC_CLAIM, OIDC_EMAIL_DOMAINS, Settings};
 use skep_model::text::plain;
 
 use super::Error;

@@ -8,8 +8,8 @@ use axum::extract::State;
 use skep_access::{Chore, ChoreRequest, Intent};
 use skep_api::stack::ChoreReply;
 use skep_deployer::Purpose;
-use skep_model::stack::chores::RunRequest;
-use skep_model::stack::git::DeployOptions;
+use skep_model::deploys::stack::chores::RunRequest;
+use skep_model::deploys::stack::git::DeployOptions;
 use skep_translate::{MAX_BUNDLE_JSON_BYTES, ProjectRun};
 
 use super::deploy::{SERVICE, complete, decode_files};

@@ -13,9 +13,9 @@ use skep_access::Intent;
 use skep_access::git::check_interval;
 use skep_api::stack::{DeployReply, GitRequest, Webhook};
 use skep_deployer::{Purpose, Ready, ask_to_look};
-use skep_model::secret::SecretBytes;
-use skep_model::stack::git::{DEFAULT_INTERVAL, GitAddress, GitDeployRequest, GitIdentity, GitSource};
-use skep_model::stack::plan::StackPlan;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::stack::git::{DEFAULT_INTERVAL, GitAddress, GitDeployRequest, GitIdentity, GitSource};
+use skep_model::deploys::stack::plan::StackPlan;
 use skep_node::node_error;
 
 use super::deploy::{BASIS, options, plan_of, submit, with_options};

@@ -5,9 +5,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::Intent;
-use skep_model::overview::PreviewList;
-use skep_model::secret::SecretBytes;
-use skep_model::stack::previews::PreviewSettings;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::stack::previews::PreviewSettings;
+use skep_model::monitoring::overview::PreviewList;
 use skep_os::clock::now;
 
 use crate::auth::token;

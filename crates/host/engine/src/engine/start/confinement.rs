@@ -57,7 +57,7 @@ impl Engine {
         let host = &record.host_config;
         let profile = apparmor::profile(Options::read(&host.security_opt)?.apparmor, host.privileged)?;
         let mut chosen = Confinement { profile, ..Confinement::default() };
-        let turn = (host.userns_mode == skep_model::user_namespace::PRIVATE).then(|| locked(&RANGES));
+        let turn = (host.userns_mode == skep_model::containers::user_namespace::PRIVATE).then(|| locked(&RANGES));
         if turn.is_some() {
             if !self.connection()?.has_user_namespaces() {
                 return Err(EngineError::Unavailable(

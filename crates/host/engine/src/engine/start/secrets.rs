@@ -56,7 +56,7 @@ impl Preparation {
 
 /// Returns the name of the variable that a secret is, in place of a file.
 pub(super) fn variable_of(file: &TaskFile) -> Option<&str> {
-    skep_model::stack::variables::name_at(file.target.to_str()?)
+    skep_model::deploys::stack::variables::name_at(file.target.to_str()?)
 }
 
 /// Returns whether the path has only names, so that it cannot lead elsewhere.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use skep_boxed::boxed;
 use skep_model::ContainerId;
-use skep_model::container::{ContainerConfig, HostConfig};
+use skep_model::containers::container::{ContainerConfig, HostConfig};
 use skep_os::{locked, try_blocking};
 use tokio::io::Interest;
 use tokio_util::sync::CancellationToken;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::MountPropagationFlags;
 use sha2::{Digest, Sha256};
-use skep_model::pod_setup::{FsGroup, Medium, RunValues, TERMINATION_LOG};
-use skep_model::volume_owner::is_plain;
+use skep_model::data::volume_owner::is_plain;
+use skep_model::kubernetes::pod_setup::{FsGroup, Medium, RunValues, TERMINATION_LOG};
 use skep_os::locked;
 
 use super::secrets::variable_of;

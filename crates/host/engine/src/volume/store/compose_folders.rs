@@ -2,8 +2,8 @@
 //! Without this record, a deploy of that project from another machine would not know of their data. The methods block.
 
 use skep_model::Labels;
-use skep_model::storage::is_system_path;
-use skep_model::volume::ComposeFolder;
+use skep_model::data::volume::ComposeFolder;
+use skep_model::services::storage::is_system_path;
 use skep_os::locked;
 
 use super::{VolumeStore, write_json};

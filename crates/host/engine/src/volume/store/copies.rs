@@ -10,8 +10,8 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use skep_model::volume::mounts::is_homeless;
-use skep_model::volume::{Marker, ReplacedFiles, SetAsideCopy};
+use skep_model::data::volume::mounts::is_homeless;
+use skep_model::data::volume::{Marker, ReplacedFiles, SetAsideCopy};
 use skep_model::{Labels, Timestamp};
 use skep_os::locked;
 

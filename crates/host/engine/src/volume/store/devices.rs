@@ -18,7 +18,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use skep_model::Labels;
-use skep_model::volume::Marker;
+use skep_model::data::volume::Marker;
 use skep_os::locked;
 
 use super::copies::{check_unused, remove_if_empty};

@@ -1,13 +1,13 @@
 //! Keeps this host's list of *homes*, which says which node has the data of each service's volume, and tracks the
-//! containers that write to such data. `model::volume::occupancy` uses both to refuse a second writer.
+//! containers that write to such data. `model::data::volume::occupancy` uses both to refuse a second writer.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use skep_model::data::volume::mounts::is_homeless;
+use skep_model::data::volume::occupancy::{KnownHomes, Occupants, StartingContainer};
 use skep_model::error::sentence;
-use skep_model::volume::mounts::is_homeless;
-use skep_model::volume::occupancy::{KnownHomes, Occupants, StartingContainer};
 use skep_os::locked;
 use tokio::sync::watch;
 

@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use skep_model::backup::ASIDE_PREFIX;
+use skep_model::data::backup::ASIDE_PREFIX;
 use skep_os::file::sync_directory;
 
 use super::deletion::{mounts_in, refuse_mount};

@@ -8,8 +8,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use skep_model::data::volume::Marker;
 use skep_model::names::is_volume_name;
-use skep_model::volume::Marker;
 use skep_os::file::sync_directory;
 use skep_os::locked;
 

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use skep_model::data::volume::mounts::is_homeless;
+use skep_model::data::volume::{Marker, StandbyCopy};
 use skep_model::error::sentence;
 use skep_model::names::is_volume_name;
-use skep_model::volume::mounts::is_homeless;
-use skep_model::volume::{Marker, StandbyCopy};
 use skep_model::{Labels, Timestamp};
 use skep_os::locked;
 
@@ -193,7 +193,7 @@ mod tests {
 
     use skep_image::no_events;
     use skep_model::VolumeId;
-    use skep_model::volume::HostVolumes;
+    use skep_model::data::volume::HostVolumes;
 
     use super::*;
 

@@ -6,8 +6,8 @@
 use std::fs;
 
 use skep_model::Labels;
-use skep_model::extras::volumes::{is_generated_name, successor};
-use skep_model::volume_owner::{CONFINED_LABEL, is_plain};
+use skep_model::data::volume_owner::{CONFINED_LABEL, is_plain};
+use skep_model::services::extras::volumes::{is_generated_name, successor};
 use skep_os::locked;
 
 use super::{DESCRIPTION, VolumeStore, write_json};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
+use skep_model::data::volume::mounts::is_homeless;
+use skep_model::data::volume::{HostVolumes, LocalVolume};
 use skep_model::names::is_volume_name;
-use skep_model::volume::mounts::is_homeless;
-use skep_model::volume::{HostVolumes, LocalVolume};
 use skep_os::locked;
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use reqwest::Method;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
 
 use super::{Request, Session};
 use crate::registry::Settings;

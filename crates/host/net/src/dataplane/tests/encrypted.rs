@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, socket};
 use skep_model::Timestamp;
-use skep_model::network::{ENCRYPTED_OVERLAY_MTU, NetworkKeys, mac_of};
-use skep_model::plan::HostPlan;
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::network::{ENCRYPTED_OVERLAY_MTU, NetworkKeys, mac_of};
+use skep_model::worker::plan::HostPlan;
 
 use super::world::*;
 use crate::dataplane::overlay_path;

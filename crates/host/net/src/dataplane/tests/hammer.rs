@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use skep_model::plan::{Backend, MeshPort, OverlayPlan};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, MeshPort, OverlayPlan};
 
 use super::world::*;
 use crate::dataplane::Attachment;

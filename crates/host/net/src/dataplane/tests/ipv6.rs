@@ -5,9 +5,9 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv6Addr};
 
 use skep_model::Timestamp;
-use skep_model::network::{DualStack, ENCRYPTED_OVERLAY_MTU, NetworkKeys};
-use skep_model::plan::{Guard, HostPlan};
-use skep_model::secret::SecretBytes;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::networking::network::{DualStack, ENCRYPTED_OVERLAY_MTU, NetworkKeys};
+use skep_model::worker::plan::{Guard, HostPlan};
 
 use super::world::*;
 use crate::dataplane::overlay_path;

@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::plan::{Backend, HostPlan, MeshPort};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, HostPlan, MeshPort};
 
 use super::world::*;
 use crate::ingress::rules::SourceMode;

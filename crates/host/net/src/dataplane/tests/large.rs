@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use skep_model::network::DualStack;
-use skep_model::plan::{Backend, HostPlan, Ring, ServicePort};
-use skep_model::service::Protocol;
+use skep_model::networking::network::DualStack;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, HostPlan, Ring, ServicePort};
 
 use super::hammer::hammer;
 use super::world::*;

@@ -5,8 +5,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use skep_model::plan::{Backend, HostPlan, MeshPort, Ring};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, HostPlan, MeshPort, Ring};
 
 use super::world::*;
 use crate::conntrack::Conntrack;

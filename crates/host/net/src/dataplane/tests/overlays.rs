@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read};
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 
-use skep_model::plan::Guard;
+use skep_model::worker::plan::Guard;
 
 use super::world::*;
 use crate::dataplane::abandoned::GRACE;
@@ -13,7 +13,7 @@ use crate::dataplane::overlay_path;
 use crate::ingress::rules::SourceMode;
 
 /// Tasks 11 and 13 are on the first host, 12 on the second; VIP 2 has the given backends.
-fn plans(a: &Host, b: &Host, backends: &[u8]) -> [skep_model::plan::HostPlan; 2] {
+fn plans(a: &Host, b: &Host, backends: &[u8]) -> [skep_model::worker::plan::HostPlan; 2] {
     let mut plans = [plan(&[a, b], 0, false), plan(&[a, b], 1, false)];
     overlay_of(&mut plans[0]).remote = [(on_overlay(12), b.underlay)].into();
     overlay_of(&mut plans[1]).remote = [11, 13].map(|last| (on_overlay(last), a.underlay)).into();
@@ -276,7 +276,7 @@ fn applying_again_does_nothing_and_a_new_daemon_adopts_without_breaking_traffic(
 
     world.block_on(restarted.dataplane.disconnect(&client.id, &network())).unwrap();
     assert!(client.namespace.links().find("eth0").unwrap().is_none());
-    world.apply(&restarted, &skep_model::plan::HostPlan::default());
+    world.apply(&restarted, &skep_model::worker::plan::HostPlan::default());
     assert!(!file.exists());
     assert!(world.path().exists());
 }

@@ -1,7 +1,7 @@
 //! Tests that changes by other programs are undone, and nothing else changes.
 
-use skep_model::plan::{Backend, HostPlan, MeshPort};
-use skep_model::service::Protocol;
+use skep_model::services::service::Protocol;
+use skep_model::worker::plan::{Backend, HostPlan, MeshPort};
 
 use super::world::*;
 use crate::dataplane::overlay_path;

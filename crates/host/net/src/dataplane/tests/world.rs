@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use skep_model::network::mac_of;
-use skep_model::plan::{HostPlan, IngressPlan, OverlayPlan};
+use skep_model::networking::network::mac_of;
+use skep_model::worker::plan::{HostPlan, IngressPlan, OverlayPlan};
 use skep_model::{ContainerId, NetworkId};
 
 use crate::dataplane::{ApplyReport, Attachment, Dataplane, DataplaneConfig, overlay_path};

@@ -12,8 +12,8 @@ use hyper_util::rt::TokioIo;
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 use skep_model::Timestamp;
-use skep_model::certificate_request::KeyType;
 use skep_model::error::sentence;
+use skep_model::routing::certificate_request::KeyType;
 use skep_routes::resolver::{Cloudflare, Credential, DnsChallenge, DnsProvider, Rfc2136, TsigKey};
 use tokio::io::{AsyncBufReadExt, BufReader};
 

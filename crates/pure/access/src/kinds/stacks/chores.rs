@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_model::automation::cron::is_one_off;
-use skep_model::automation::scale::Scale;
-use skep_model::reference::Reference;
+use skep_model::containers::reference::Reference;
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::automation::scale::Scale;
+use skep_model::deploys::stack::chores::{PulledTags, ServiceStop};
+use skep_model::deploys::stack::previews::Preview;
+use skep_model::deploys::stack::{Condition, Content, Gate, Stack};
+use skep_model::monitoring::signals::Signals;
 use skep_model::resource::{Owner, Resource, ResourceKey};
-use skep_model::service::{Mode, Service};
-use skep_model::signals::Signals;
-use skep_model::stack::chores::{PulledTags, ServiceStop};
-use skep_model::stack::previews::Preview;
-use skep_model::stack::{Condition, Content, Gate, Stack};
-use skep_model::task_end::has_ended_well;
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task_end::has_ended_well;
 use skep_store::{Change, ObjectKey, View};
 
 use super::edits;
@@ -271,7 +271,7 @@ fn with_newer_images<'a>(
             let query = ImageQuery { image, is_on_nodes: false };
             match request.facts.images.get(&query) {
                 None => {
-                    let stored = crate::kinds::registries::login_for(request.view, &service.spec, container);
+                    let stored = crate::kinds::sources::registries::login_for(request.view, &service.spec, container);
                     lacking.insert(query, stored.or_else(|| container.pull_auth.clone()));
                 }
                 Some(Err(missing)) => return Err(not_found(request.view, &query, missing)),

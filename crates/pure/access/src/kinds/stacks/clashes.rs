@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::STACK_LABEL;
-use skep_model::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
-use skep_model::stack::{Content, Stack};
+use skep_model::deploys::stack::{Content, Stack};
+use skep_model::services::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 
 use super::present::{Present, conflict};
 use crate::denied::{Denied, Result};

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::backup::policy::asks_for_dump;
-use skep_model::extras::volumes;
-use skep_model::secret::VersionOrigin;
-use skep_model::service::ServiceSpec;
-use skep_model::shipped::{Archive, Shipped};
-use skep_model::stack::plan::DataPlan;
-use skep_model::stack::request::{ArchiveRequest, ServiceRequest, StackRequest};
-use skep_model::stack::{Content, MAX_SERVICES, StackService};
-use skep_model::task::{ConfigReference, SecretReference};
-use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
+use skep_model::containers::secret::VersionOrigin;
+use skep_model::containers::shipped::{Archive, Shipped};
+use skep_model::data::backup::policy::asks_for_dump;
+use skep_model::data::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
+use skep_model::deploys::stack::plan::DataPlan;
+use skep_model::deploys::stack::request::{ArchiveRequest, ServiceRequest, StackRequest};
+use skep_model::deploys::stack::{Content, MAX_SERVICES, StackService};
+use skep_model::services::extras::volumes;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{ConfigReference, SecretReference};
 use skep_model::{Labels, NodeId, STACK_LABEL};
 use skep_store::{Change, Format, View};
 
@@ -26,8 +26,8 @@ use super::{
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
-use crate::kinds::services::pitfalls;
-use crate::kinds::stored_blob::{BlobId, NewBlob, StoredBlob};
+use crate::kinds::workloads::services::pitfalls;
+use crate::kinds::workloads::stored_blob::{BlobId, NewBlob, StoredBlob};
 use crate::request::Request;
 
 /// Limit of the networks, secrets, configs and mounted files of one stack, together.

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use skep_model::containers::shipped::Shipped;
+use skep_model::deploys::stack::{Phase, Stack};
 use skep_model::resource::{Resource, ResourceKey};
-use skep_model::service::ServiceSpec;
-use skep_model::shipped::Shipped;
-use skep_model::stack::{Phase, Stack};
+use skep_model::services::service::ServiceSpec;
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Batch, Change, Refused, View};
 

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::automation::Feature;
-use skep_model::automation::images::{ImageStage, ImageUpdates};
-use skep_model::backup::BackupTarget;
-use skep_model::reference::shortened;
-use skep_model::service::{Service, ServiceSpec, UpdateState};
-use skep_model::stack::{Condition, Content, DataStep, Origin, Outcome, Stack};
-use skep_model::volume::{Volume, mounts};
+use skep_model::containers::reference::shortened;
+use skep_model::data::backup::BackupTarget;
+use skep_model::data::volume::{Volume, mounts};
+use skep_model::deploys::automation::Feature;
+use skep_model::deploys::automation::images::{ImageStage, ImageUpdates};
+use skep_model::deploys::stack::{Condition, Content, DataStep, Origin, Outcome, Stack};
+use skep_model::services::service::{Service, ServiceSpec, UpdateState};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey, View};
 

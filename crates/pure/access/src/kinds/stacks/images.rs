@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::extras::volumes;
-use skep_model::reference::{Reference, is_digest};
-use skep_model::secret::SecretBytes;
-use skep_model::stack::chores::PulledTags;
+use skep_model::containers::reference::{Reference, is_digest};
+use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::stack::chores::PulledTags;
+use skep_model::services::extras::volumes;
 
-use skep_model::node::normal_architecture;
-use skep_model::stack::StackService;
-use skep_model::stack::request::{Built, Pull, ServiceRequest};
-use skep_model::task::{ContainerSpec, Platform, TaskSpec};
-use skep_model::volume::database;
+use skep_model::data::volume::database;
+use skep_model::deploys::stack::StackService;
+use skep_model::deploys::stack::request::{Built, Pull, ServiceRequest};
+use skep_model::nodes::node::normal_architecture;
+use skep_model::services::task::{ContainerSpec, Platform, TaskSpec};
 use skep_store::View;
 
 use crate::denied::{Denied, Result};

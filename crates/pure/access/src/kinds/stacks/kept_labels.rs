@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::proxy::HTTP_LABEL;
-use skep_model::service::ServiceSpec;
-use skep_model::stack::StackService;
+use skep_model::deploys::stack::StackService;
+use skep_model::routing::proxy::HTTP_LABEL;
+use skep_model::services::service::ServiceSpec;
 
 /// Each with the labels below it. The schedules of backups outlive a deploy in their own record.
 const KEPT: [&str; 3] = [HTTP_LABEL, "skep.domains", "skep.cron"];

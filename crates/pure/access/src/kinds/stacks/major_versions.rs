@@ -2,25 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::backup::policy::{CONSISTENCY_LABEL, DUMP, HOOK_LABEL};
-use skep_model::backup::{Load, Loader, TargetSlot};
-use skep_model::container::HealthConfig;
-use skep_model::reference::Reference;
-use skep_model::seed::SurveyQuery;
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::stack::plan::DataPlan;
-use skep_model::stack::{Content, Conversion, DataStep, StackService};
-use skep_model::task::{ContainerSpec, Mount, MountKind};
-use skep_model::volume::database::{Database, UnsupportedStep};
-use skep_model::volume::mounts::HomedMount;
+use skep_model::containers::container::HealthConfig;
+use skep_model::containers::reference::Reference;
+use skep_model::data::backup::policy::{CONSISTENCY_LABEL, DUMP, HOOK_LABEL};
+use skep_model::data::backup::{Load, Loader, TargetSlot};
+use skep_model::data::seed::SurveyQuery;
+use skep_model::data::volume::database::{Database, UnsupportedStep};
+use skep_model::data::volume::mounts::HomedMount;
+use skep_model::deploys::stack::plan::DataPlan;
+use skep_model::deploys::stack::{Content, Conversion, DataStep, StackService};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
+use skep_model::services::task::{ContainerSpec, Mount, MountKind};
 use skep_model::{Labels, ServiceId};
 use skep_store::{Format, View};
 
 use super::present::Present;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, Facts, FoundImage, ImageQuery};
-use crate::kinds::restores::{check_restorable, isolated};
-use crate::kinds::volume_facts::{home, survey};
+use crate::kinds::recovery::restores::{check_restorable, isolated};
+use crate::kinds::storage::volume_facts::{home, survey};
 use crate::request::Request;
 use crate::volume_use::written_mounts;
 

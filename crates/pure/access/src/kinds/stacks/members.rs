@@ -5,16 +5,16 @@
 
 use std::borrow::Cow;
 
-use skep_model::extras::volumes;
-use skep_model::lifecycle::ContainerRole;
-use skep_model::pod::labels::{INIT, SIDECARS};
-use skep_model::service::ServiceSpec;
-use skep_model::stack::request::{ServiceRequest, StackRequest};
-use skep_model::stack::{Content, StackService};
-use skep_model::task::PodMember;
+use skep_model::deploys::stack::request::{ServiceRequest, StackRequest};
+use skep_model::deploys::stack::{Content, StackService};
+use skep_model::services::extras::volumes;
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::pod::labels::{INIT, SIDECARS};
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::PodMember;
 
 use crate::denied::{Denied, Result};
-use crate::kinds::pods;
+use crate::kinds::workloads::pods;
 
 /// Returns the requested service as an earlier revision had it, for the pin of its image.
 pub(super) fn earlier_entry<'a>(

@@ -7,18 +7,20 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use skep_model::container::HealthConfig;
-use skep_model::node::Availability;
+use skep_model::containers::container::HealthConfig;
+use skep_model::data::volume::mounts::{self, FOLDERS_LABEL, SCOPE_LABEL};
+use skep_model::data::volume::{database, twins};
+use skep_model::deploys::stack::Content;
+use skep_model::deploys::stack::chores::{OneOffRun, RunRequest};
+use skep_model::deploys::validate::STOP_AFTER_LABEL;
+use skep_model::nodes::node::Availability;
 use skep_model::resource::{Owner, Resource};
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::stack::Content;
-use skep_model::stack::chores::{OneOffRun, RunRequest};
-use skep_model::storage::{FAILOVER_DELAY_LABEL, holds_data, host_path, is_within};
-use skep_model::task::{ContainerSpec, LogDriver, Mount, MountKind, Placement, RestartCondition, RestartPolicy, Task};
-use skep_model::template::{SlotContext, expand};
-use skep_model::validate::STOP_AFTER_LABEL;
-use skep_model::volume::mounts::{self, FOLDERS_LABEL, SCOPE_LABEL};
-use skep_model::volume::{database, twins};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
+use skep_model::services::storage::{FAILOVER_DELAY_LABEL, holds_data, host_path, is_within};
+use skep_model::services::task::{
+    ContainerSpec, LogDriver, Mount, MountKind, Placement, RestartCondition, RestartPolicy, Task,
+};
+use skep_model::services::template::{SlotContext, expand};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey, View};
 
@@ -27,7 +29,7 @@ use super::present::{Present, conflict};
 use super::selection::full_names;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::kinds::volume_facts::home;
+use crate::kinds::storage::volume_facts::home;
 use crate::privilege::asks_for_plain_volume;
 use crate::request::Request;
 
@@ -90,7 +92,7 @@ pub(super) fn of_service(
     };
     let (spec, unchanged) = (as_run(spec)?, as_run(unchanged)?);
     request.authorize(|operator| operator.may_run(&spec, Some(&unchanged)))?;
-    skep_model::validate::service(&spec)?;
+    skep_model::deploys::validate::service(&spec)?;
 
     let mut needed = content.with_dependencies([source.spec.name.clone()].into());
     needed.remove(&source.spec.name);

@@ -1,9 +1,9 @@
 //! Chooses between `start-first` and `stop-first` for updates and rollbacks, when the Compose file sets no order.
 
-use skep_model::overlap;
-use skep_model::service::UpdateOrder;
-use skep_model::stack::Content;
-use skep_model::stack::request::StackRequest;
+use skep_model::deploys::stack::Content;
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::services::overlap;
+use skep_model::services::service::UpdateOrder;
 
 /// The specs must be complete, because an image's volumes and a pod's other containers count too.
 pub(super) fn choose(requested: &StackRequest, content: &mut Content) {
@@ -25,11 +25,11 @@ pub(super) fn choose(requested: &StackRequest, content: &mut Content) {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::service::UpdateConfig;
-    use skep_model::service::UpdateOrder::{StartFirst, StopFirst};
-    use skep_model::stack::StackService;
-    use skep_model::stack::request::ServiceRequest;
-    use skep_model::validate::STOP_AFTER_LABEL;
+    use skep_model::deploys::stack::StackService;
+    use skep_model::deploys::stack::request::ServiceRequest;
+    use skep_model::deploys::validate::STOP_AFTER_LABEL;
+    use skep_model::services::service::UpdateConfig;
+    use skep_model::services::service::UpdateOrder::{StartFirst, StopFirst};
 
     use super::*;
 

@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use skep_model::reference::Reference;
+use skep_model::STACK_LABEL;
+use skep_model::containers::reference::Reference;
+use skep_model::deploys::stack::{Content, Outcome, Revision, Stack, StackService};
+use skep_model::deploys::validate;
 use skep_model::resource::Stored;
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::stack::{Content, Outcome, Revision, Stack, StackService};
-use skep_model::{STACK_LABEL, validate};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
 use skep_store::{Format, Refused, View};
 
 use crate::caller::Caller;

@@ -1,11 +1,11 @@
 //! Admits the removal of a stack, which the leader then carries out. A stack from `docker stack deploy` has no record
 //! in the store, so it gets a record just for its removal.
 
+use skep_model::deploys::stack::Stack;
+use skep_model::deploys::stack::git::GitSource;
+use skep_model::deploys::stack::previews::{Preview, PreviewRules};
+use skep_model::deploys::stack::variables::KeptVariables;
 use skep_model::resource::Resource;
-use skep_model::stack::Stack;
-use skep_model::stack::git::GitSource;
-use skep_model::stack::previews::{Preview, PreviewRules};
-use skep_model::stack::variables::KeptVariables;
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, View};
 

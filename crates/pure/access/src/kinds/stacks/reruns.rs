@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::automation::cron::is_one_off;
-use skep_model::service::{Mode, Service, ServiceSpec, UpdateState};
-use skep_model::stack::{Condition, Content};
-use skep_model::task::{Task, TaskState};
-use skep_model::task_end::has_failed;
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::stack::{Condition, Content};
+use skep_model::services::service::{Mode, Service, ServiceSpec, UpdateState};
+use skep_model::services::task::{Task, TaskState};
+use skep_model::services::task_end::has_failed;
 use skep_store::apply::same_template;
 use skep_store::{SlotKey, View};
 

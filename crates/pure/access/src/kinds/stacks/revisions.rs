@@ -1,12 +1,12 @@
 //! The last step of admitting a deploy: stores the checked services as a new revision for the leader to roll out,
 //! unless nothing would change.
 
-use skep_model::automation::cron::is_one_off;
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::stack::chores::ServiceStop;
+use skep_model::deploys::stack::variables::{KeptVariables, Variables};
+use skep_model::deploys::stack::{Content, DataStep, Origin, Outcome, Revision, Source, Stack, StackService};
 use skep_model::resource::{Owner, Resource, ResourceKey};
-use skep_model::service::Service;
-use skep_model::stack::chores::ServiceStop;
-use skep_model::stack::variables::{KeptVariables, Variables};
-use skep_model::stack::{Content, DataStep, Origin, Outcome, Revision, Source, Stack, StackService};
+use skep_model::services::service::Service;
 use skep_store::{Batch, Change, Format, ObjectKey, View};
 
 use super::present::Present;

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::automation::cron::is_one_off;
-use skep_model::reference::Reference;
-use skep_model::service::ServiceSpec;
-use skep_model::stack::{DataStep, Origin, Revision, Stack};
+use skep_model::containers::reference::Reference;
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::stack::{DataStep, Origin, Revision, Stack};
+use skep_model::services::service::ServiceSpec;
 use skep_store::View;
 
 use super::images::credentials_for;
@@ -20,7 +20,7 @@ use super::{clashes, data, specs, steps, with_data};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::StackRollback;
-use crate::kinds::data_rules::keep_policy_labels;
+use crate::kinds::storage::data_rules::keep_policy_labels;
 use crate::request::Request;
 
 /// Returns the revision that a rollback without a number returns to: the last good one or, if the stack is exactly
@@ -88,7 +88,10 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
         admitted.map_err(|denied| denied.about(&format!("revision {} of the service", target.number), name))?;
     }
     clashes::check(request, &present, &content)?;
-    content.services.values().try_for_each(|entry| crate::kinds::domains::check(request.view, &entry.spec))?;
+    content
+        .services
+        .values()
+        .try_for_each(|entry| crate::kinds::workloads::domains::check(request.view, &entry.spec))?;
     reruns::decide(&present, &mut content, Jobs::Keep);
 
     let Uploads { mut steps, mut warnings, .. } = uploads;

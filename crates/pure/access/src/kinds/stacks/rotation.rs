@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::automation::cron::is_one_off;
-use skep_model::secret::{SecretBytes, VersionOrigin};
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::stack::{DataStep, Origin, Outcome, Stack};
+use skep_model::containers::secret::{SecretBytes, VersionOrigin};
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::stack::{DataStep, Origin, Outcome, Stack};
+use skep_model::services::service::{Service, ServiceSpec};
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, ObjectKey, View};
 
@@ -18,8 +18,8 @@ use super::steps::{self, Step};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::BlobKind;
-use crate::kinds::blobs;
-use crate::kinds::stored_blob::{BlobId, NewBlob, StoredBlob};
+use crate::kinds::workloads::blobs;
+use crate::kinds::workloads::stored_blob::{BlobId, NewBlob, StoredBlob};
 use crate::request::Request;
 
 /// The version that the users of a plain name get.
@@ -91,7 +91,7 @@ fn create(request: &Request<'_>, kind: BlobKind, name: &str, data: &SecretBytes)
     request.authorize(|operator| operator.may_name(name))?;
     let labels = Labels::from_iter(stack.map(|stack| (STACK_LABEL.to_owned(), stack)));
     let mut admitted = blobs::create(request, kind, name, &labels, data, None)?;
-    admitted.reply.version = skep_model::secret::numbered_name(name, 1);
+    admitted.reply.version = skep_model::containers::secret::numbered_name(name, 1);
     Ok(admitted)
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::service::Mode;
-use skep_model::shipped::Shipped;
-use skep_model::stack::{Content, StackService};
+use skep_model::containers::shipped::Shipped;
+use skep_model::deploys::stack::{Content, StackService};
+use skep_model::services::service::Mode;
 use skep_model::text::no_such_service;
 
 use super::present::Present;

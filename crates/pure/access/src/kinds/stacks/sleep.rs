@@ -1,8 +1,8 @@
 //! Stops the services of an idle preview, and starts them again. The leader decides when.
 
-use skep_model::stack::chores::ServiceStop;
-use skep_model::stack::previews::Preview;
-use skep_model::stack::{Condition, Gate};
+use skep_model::deploys::stack::chores::ServiceStop;
+use skep_model::deploys::stack::previews::Preview;
+use skep_model::deploys::stack::{Condition, Gate};
 use skep_routes::selection::may_have_routes;
 use skep_store::{Change, View};
 

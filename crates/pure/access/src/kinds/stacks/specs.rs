@@ -1,16 +1,17 @@
 //! The checks and adjustments for each service spec in a new revision, whether the spec comes from a Compose file or
 //! from an older revision.
 
-use skep_model::extras::keep_equivalent_template;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::stack::StackService;
-use skep_model::task::Mount;
-use skep_model::volume_owner::CONFINED_LABEL;
+use skep_model::data::volume_owner::CONFINED_LABEL;
+use skep_model::deploys::stack::StackService;
+use skep_model::services::extras::keep_equivalent_template;
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::task::Mount;
 
 use super::present::{Present, replicas};
 use super::previews::services::{check_boundary, mark_volumes};
 use crate::denied::Result;
-use crate::kinds::{rollback_choice, services};
+use crate::kinds::workloads::rollback_choice;
+use crate::kinds::workloads::services;
 use crate::request::Request;
 
 /// Checks the entry against the caller's role and the View, and keeps of the live service whatever means the same.

@@ -4,7 +4,7 @@ use skep_model::MAX_BATCH_BYTES;
 use skep_store::{Batch, Format, ObjectKey, View};
 
 use crate::admitted::{Admitted, Reply};
-use crate::kinds::networks;
+use crate::kinds::cluster::networks;
 use crate::request::Request;
 
 /// Leaves room for the name of the request.

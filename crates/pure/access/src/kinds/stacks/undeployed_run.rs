@@ -4,12 +4,12 @@
 //! The services are authorized as in a deploy, but no revision is made, and no deployed service may notice the run.
 
 use skep_model::ServiceId;
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::shipped::{Archive, Shipped};
-use skep_model::stack::Content;
-use skep_model::stack::chores::RunRequest;
-use skep_model::stack::request::StackRequest;
-use skep_model::stack::tree::Tree;
+use skep_model::containers::shipped::{Archive, Shipped};
+use skep_model::deploys::stack::Content;
+use skep_model::deploys::stack::chores::RunRequest;
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::deploys::stack::tree::Tree;
+use skep_model::services::service::{Service, ServiceSpec};
 use skep_store::Change;
 
 use super::present::Present;

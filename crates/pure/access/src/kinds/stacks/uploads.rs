@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::network::{ENCRYPTED_OPTION, NetworkSpec, SubnetChoice};
-use skep_model::proxy::PURPOSE_LABEL;
-use skep_model::secret::VersionOrigin;
-use skep_model::{Labels, NetworkId, STACK_LABEL, validate};
+use skep_model::containers::secret::VersionOrigin;
+use skep_model::deploys::validate;
+use skep_model::networking::network::{ENCRYPTED_OPTION, NetworkSpec, SubnetChoice};
+use skep_model::routing::proxy::PURPOSE_LABEL;
+use skep_model::{Labels, NetworkId, STACK_LABEL};
 use skep_store::{Batch, Change, Store, View};
 
 use super::present::{Present, conflict};
@@ -14,8 +15,9 @@ use super::steps::Step;
 use crate::denied::{Denied, Result};
 use crate::facts::Errand;
 use crate::intent::BlobKind;
-use crate::kinds::stored_blob::{BlobId, NewBlob, StoredBlob};
-use crate::kinds::{blobs, networks};
+use crate::kinds::cluster::networks;
+use crate::kinds::workloads::blobs;
+use crate::kinds::workloads::stored_blob::{BlobId, NewBlob, StoredBlob};
 use crate::request::Request;
 
 /// Distance between the random bits of two new ids. It is odd and large, so their short forms differ, too.

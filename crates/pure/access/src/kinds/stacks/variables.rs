@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::automation::cron::is_one_off;
+use skep_model::data::volume::database::Database;
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::stack::variables::{VariableChange, Variables, differences, name_at};
+use skep_model::deploys::stack::{Content, DataStep, Origin, Source, Stack};
 use skep_model::resource::ResourceKey;
-use skep_model::service::ServiceSpec;
-use skep_model::stack::variables::{VariableChange, Variables, differences, name_at};
-use skep_model::stack::{Content, DataStep, Origin, Source, Stack};
-use skep_model::storage::holds_data;
-use skep_model::volume::database::Database;
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::storage::holds_data;
 use skep_store::{Change, View};
 
 use super::present::Present;

@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::{ReleaseBackup, Restoration, TargetSlot};
-use skep_model::stack::{Content, DataStep, Outcome, Revision, Stack};
-use skep_model::volume::Volume;
+use skep_model::data::backup::{ReleaseBackup, Restoration, TargetSlot};
+use skep_model::data::volume::Volume;
+use skep_model::deploys::stack::{Content, DataStep, Outcome, Revision, Stack};
 use skep_store::View;
 
 use crate::denied::{Denied, Result};
-use crate::kinds::backups::list;
-use crate::kinds::earlier_states::{Choice, name_newer};
-use crate::kinds::restores::{check_restorable, consequences, in_place};
+use crate::kinds::recovery::backups::list;
+use crate::kinds::recovery::restores::{check_restorable, consequences, in_place};
+use crate::kinds::storage::earlier_states::{Choice, name_newer};
 use crate::request::Request;
 use crate::volume_use::written_mounts;
 

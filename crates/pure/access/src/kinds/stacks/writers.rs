@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 
 use skep_model::ServiceId;
-use skep_model::node::{Node, NodeState};
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::stack::Content;
-use skep_model::task::TaskState;
-use skep_model::volume::mounts::{self, FOLDER_LABEL};
-use skep_model::volume::writers::{PlainWriter, TaskWriter};
-use skep_model::volume::{HostVolumes, Volume};
+use skep_model::data::volume::mounts::{self, FOLDER_LABEL};
+use skep_model::data::volume::writers::{PlainWriter, TaskWriter};
+use skep_model::data::volume::{HostVolumes, Volume};
+use skep_model::deploys::stack::Content;
+use skep_model::nodes::node::{Node, NodeState};
+use skep_model::services::service::{Service, ServiceSpec};
+use skep_model::services::task::TaskState;
 use skep_store::View;
 
 use super::present::{Present, conflict, replicas};
 use crate::denied::Result;
-use crate::kinds::backups::list;
+use crate::kinds::recovery::backups::list;
 
 /// Limit of a service's slots whose volumes are checked. The tasks of further slots still wait on their hosts.
 const MAX_SLOTS: u64 = 100;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::check::{CheckFailure, FailedCheck};
-use skep_model::task::TaskState;
+use skep_model::services::check::{CheckFailure, FailedCheck};
+use skep_model::services::task::TaskState;
 
 use super::{Phase, TaskMachine};
 use crate::task::Effect;

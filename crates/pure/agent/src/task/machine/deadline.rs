@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::task::{Task, TaskState};
+use skep_model::services::task::{Task, TaskState};
 
 use super::{Phase, TaskMachine};
 use crate::task::Effect;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::lifecycle::ContainerRole;
-use skep_model::pod_status::PodStatus;
-use skep_model::task::{RestartCondition, TaskState};
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::pod_status::PodStatus;
+use skep_model::services::task::{RestartCondition, TaskState};
 
 use super::{Phase, TaskMachine};
 use crate::observation::Health;

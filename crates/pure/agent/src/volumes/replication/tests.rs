@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 
 use skep_model::VolumeId;
-use skep_model::volume::replication::ReplicationOrder;
+use skep_model::data::volume::replication::ReplicationOrder;
 
 use super::*;
 

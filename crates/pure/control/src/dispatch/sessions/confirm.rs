@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_model::NodeId;
-use skep_model::node::NodeState;
+use skep_model::nodes::node::NodeState;
 use skep_store::View;
 
 use super::{Affected, Sessions};

@@ -2,8 +2,8 @@
 //! rarer.
 
 use skep_model::ServiceId;
-use skep_model::node::{Availability, BUILDER_LABEL, ManagerInfo};
-use skep_model::service::{EndpointSpec, PortConfig, ServiceSpec};
+use skep_model::nodes::node::{Availability, BUILDER_LABEL, ManagerInfo};
+use skep_model::services::service::{EndpointSpec, PortConfig, ServiceSpec};
 
 use super::*;
 use crate::dispatch::Assigner;

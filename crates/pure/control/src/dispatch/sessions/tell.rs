@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::assignment::AssignmentSet;
-use skep_model::node::Role;
+use skep_model::nodes::node::Role;
+use skep_model::worker::assignment::AssignmentSet;
 use skep_store::View;
 
 use super::{Session, Sessions, Tell, managers};

@@ -1,6 +1,6 @@
 //! Tests of the leader's sessions: what each node is sent, and when a silent node is marked as down.
 
-use skep_model::node::LEFT_THE_SWARM;
+use skep_model::nodes::node::LEFT_THE_SWARM;
 
 use super::*;
 use crate::tests::{World, node_id};

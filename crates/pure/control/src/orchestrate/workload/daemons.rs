@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use skep_model::NodeId;
-use skep_model::service::Service;
-use skep_model::workload::{RolloutRules, RolloutStrategy};
+use skep_model::kubernetes::workload::{RolloutRules, RolloutStrategy};
+use skep_model::services::service::Service;
 use skep_store::SlotKey;
 
 use super::Pod;

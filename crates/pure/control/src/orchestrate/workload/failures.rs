@@ -1,9 +1,9 @@
 //! Decides what the failure of a job's pod means, by the job's `podFailurePolicy`.
 
-use skep_model::lifecycle::ContainerRole;
-use skep_model::service::Service;
-use skep_model::task::Task;
-use skep_model::workload::{FailureCause, FailureEffect};
+use skep_model::kubernetes::workload::{FailureCause, FailureEffect};
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::service::Service;
+use skep_model::services::task::Task;
 
 pub(super) fn effect(service: &Service, failed: &Task) -> FailureEffect {
     let mut rules = service.spec.workload.iter().flat_map(|workload| &workload.failure_rules);

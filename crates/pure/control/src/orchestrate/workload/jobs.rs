@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::automation::Feature;
-use skep_model::automation::cron::{Cron, Run, RunState};
-use skep_model::lifecycle::ContainerRole;
-use skep_model::pod_status::{ContainerPhase, ContainerReport};
-use skep_model::service::{Mode, Service};
-use skep_model::task::{Task, TaskState};
-use skep_model::workload::{FailureEffect, JobOutcome, JobRecord, JobRules};
+use skep_model::deploys::automation::Feature;
+use skep_model::deploys::automation::cron::{Cron, Run, RunState};
+use skep_model::kubernetes::workload::{FailureEffect, JobOutcome, JobRecord, JobRules};
+use skep_model::services::lifecycle::ContainerRole;
+use skep_model::services::pod_status::{ContainerPhase, ContainerReport};
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{Task, TaskState};
 use skep_store::{SlotKey, View};
 
 use super::failures;

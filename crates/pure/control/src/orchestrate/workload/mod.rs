@@ -15,11 +15,11 @@ mod rollout;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_model::kubernetes::workload::{PodEdit, RolloutRules, RolloutStrategy, WorkloadProgress, WorkloadRules};
 use skep_model::resource::Owner;
-use skep_model::service::{Mode, Service};
-use skep_model::task::{DEFAULT_RESTART_DELAY, Task, TaskState};
-use skep_model::task_error::DEADLINE_EXCEEDED;
-use skep_model::workload::{PodEdit, RolloutRules, RolloutStrategy, WorkloadProgress, WorkloadRules};
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::task::{DEFAULT_RESTART_DELAY, Task, TaskState};
+use skep_model::services::task_error::DEADLINE_EXCEEDED;
 
 use super::{ServiceReconciler, fence, reap};
 use crate::census::{is_released, may_keep, replaces_pods};

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::service::Service;
-use skep_model::task::{Task, TaskState};
-use skep_model::workload::{OrdinalRules, RolloutRules};
+use skep_model::kubernetes::workload::{OrdinalRules, RolloutRules};
+use skep_model::services::service::Service;
+use skep_model::services::task::{Task, TaskState};
 use skep_store::SlotKey;
 
 use super::Pod;

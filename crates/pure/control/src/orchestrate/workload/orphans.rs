@@ -1,9 +1,9 @@
 //! Handles the pods that outlive their deleted workload. They keep running in the workload's service, so that no other
 //! pod takes their names or storage, but they are not replaced when they end.
 
-use skep_model::service::Service;
-use skep_model::task::TaskState;
-use skep_model::workload::Remains;
+use skep_model::kubernetes::workload::Remains;
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::Change;
 
 use crate::orchestrate::ServiceReconciler;

@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::service::Service;
-use skep_model::workload::{RolloutRules, RolloutStrategy, WorkloadProgress};
+use skep_model::kubernetes::workload::{RolloutRules, RolloutStrategy, WorkloadProgress};
+use skep_model::services::service::Service;
 use skep_store::SlotKey;
 
 use super::Pod;

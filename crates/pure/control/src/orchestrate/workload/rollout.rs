@@ -1,8 +1,8 @@
 //! Records how far a rollout is: in the workload's progress for kubectl, and as an update's status for Docker.
 
 use skep_model::Timestamp;
-use skep_model::service::{Mode, Service, UpdateState, UpdateStatus};
-use skep_model::workload::{RolloutPhase, RolloutRules, WorkloadProgress};
+use skep_model::kubernetes::workload::{RolloutPhase, RolloutRules, WorkloadProgress};
+use skep_model::services::service::{Mode, Service, UpdateState, UpdateStatus};
 use skep_store::Format;
 
 use super::Pod;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use skep_model::ServiceId;
-use skep_model::disk::NEARLY_FULL_LABEL;
-use skep_model::service::{EndpointSpec, Mode, PortConfig, PublishMode, ServiceSpec};
-use skep_model::task::{Mount, Placement};
+use skep_model::nodes::disk::NEARLY_FULL_LABEL;
+use skep_model::services::service::{EndpointSpec, Mode, PortConfig, PublishMode, ServiceSpec};
+use skep_model::services::task::{Mount, Placement};
 use skep_store::Change;
 
 use crate::tests::{World, node_id, replicas};

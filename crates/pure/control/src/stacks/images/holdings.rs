@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use skep_model::NodeId;
-use skep_model::disk::is_nearly_full;
-use skep_model::images::{HostImages, ImageState, is_bare_id};
-use skep_model::node::{Availability, Node, NodeState, Role};
+use skep_model::nodes::disk::is_nearly_full;
+use skep_model::nodes::node::{Availability, Node, NodeState, Role};
+use skep_model::worker::images::{HostImages, ImageState, is_bare_id};
 use skep_store::View;
 
 /// Number of nodes that keep an image which no registry has.

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::NodeId;
-use skep_model::disk::is_nearly_full;
-use skep_model::images::pin_of;
-use skep_model::node::{Availability, Node};
-use skep_model::secret::SecretBytes;
-use skep_model::service::{Mode, ServiceSpec, UpdateOrder};
-use skep_model::stack::Revision;
-use skep_model::task::{MountKind, Task, TaskState};
-use skep_model::volume::Volume;
-use skep_model::volume::mounts::may_have_homes;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::mounts::may_have_homes;
+use skep_model::deploys::stack::Revision;
+use skep_model::nodes::disk::is_nearly_full;
+use skep_model::nodes::node::{Availability, Node};
+use skep_model::services::service::{Mode, ServiceSpec, UpdateOrder};
+use skep_model::services::task::{MountKind, Task, TaskState};
+use skep_model::worker::images::pin_of;
 use skep_store::View;
 
 use super::holdings::{Holdings, is_up};

@@ -1,10 +1,10 @@
 //! Tests of fetching images before a deploy, and of keeping a second copy of images that are in no registry.
 
-use skep_model::images::ImageState;
-use skep_model::secret::SecretBytes;
-use skep_model::service::{Mode, ServiceSpec};
-use skep_model::shipped::{Archive, Shipped};
-use skep_model::stack::{Content, Origin, Rollout, Source, StackService, StackStatus};
+use skep_model::containers::secret::SecretBytes;
+use skep_model::containers::shipped::{Archive, Shipped};
+use skep_model::deploys::stack::{Content, Origin, Rollout, Source, StackService, StackStatus};
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::worker::images::ImageState;
 use skep_model::{STACK_LABEL, Timestamp};
 
 use super::*;

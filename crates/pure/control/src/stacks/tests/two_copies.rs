@@ -1,8 +1,8 @@
 //! Tests of deploys that turn a volume into a replicated volume with two copies.
 
-use skep_model::volume::replication::labels::{COPIES_LABEL, MIN_COPIES_LABEL};
-use skep_model::volume::replication::{DrbdSupport, Replication};
-use skep_model::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, Volume};
+use skep_model::data::volume::replication::labels::{COPIES_LABEL, MIN_COPIES_LABEL};
+use skep_model::data::volume::replication::{DrbdSupport, Replication};
+use skep_model::data::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, Volume};
 
 use super::*;
 

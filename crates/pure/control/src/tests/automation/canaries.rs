@@ -1,7 +1,7 @@
 //! Tests of canary releases: when a new template passes its trial, and when it is rolled back.
 
-use skep_model::load::{Attempts, Comparison, Reading, RequestLoad};
-use skep_model::service::{EndpointSpec, PortConfig, UpdateState};
+use skep_model::routing::load::{Attempts, Comparison, Reading, RequestLoad};
+use skep_model::services::service::{EndpointSpec, PortConfig, UpdateState};
 
 use super::*;
 use crate::{Dirty, IdSource, SeededIds, tick};

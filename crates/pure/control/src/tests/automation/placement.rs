@@ -1,7 +1,7 @@
 //! Tests of rebalancing, affinity and priority.
 
-use skep_model::node::Availability;
-use skep_model::service::UpdateOrder;
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::UpdateOrder;
 
 use super::*;
 use crate::membership;

@@ -1,7 +1,7 @@
 //! Tests of autoscaling: a service's number of tasks follows the load that the hosts report.
 
-use skep_model::automation::scale::Obstacle;
-use skep_model::load::{READING_PERIOD, Reading, RequestLoad};
+use skep_model::deploys::automation::scale::Obstacle;
+use skep_model::routing::load::{READING_PERIOD, Reading, RequestLoad};
 
 use super::*;
 

@@ -1,11 +1,11 @@
 //! Tests of scheduled services: overlapping runs, deadlines, timeouts and changes of leader.
 
-use skep_model::automation::cron::Run;
-use skep_model::automation::cron::RunState::{self, Failed, Missed, Replaced, Running, Skipped, Succeeded};
+use skep_model::admin::settings::{OTHER_TOOLS, Settings};
+use skep_model::deploys::automation::cron::Run;
+use skep_model::deploys::automation::cron::RunState::{self, Failed, Missed, Replaced, Running, Skipped, Succeeded};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::service::Mode;
-use skep_model::settings::{OTHER_TOOLS, Settings};
-use skep_model::task::Task;
+use skep_model::services::service::Mode;
+use skep_model::services::task::Task;
 
 use super::*;
 

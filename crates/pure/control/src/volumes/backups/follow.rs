@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::backup::{BackupHistory, Protection, SWARM_STATE};
+use skep_model::data::backup::{BackupHistory, Protection, SWARM_STATE};
+use skep_model::data::volume::mounts::FOLDER_LABEL;
 use skep_model::schedule::CLOCK_MARGIN;
 use skep_model::schedule::Schedule;
-use skep_model::volume::mounts::FOLDER_LABEL;
 
 use super::run::Scene;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::backup::{BackupFailure, BackupHistory, Job, JobResult, TargetSlot, Trial};
+use skep_model::data::backup::{BackupFailure, BackupHistory, Job, JobResult, TargetSlot, Trial};
 use skep_model::resource::Resource;
 use skep_store::View;
 

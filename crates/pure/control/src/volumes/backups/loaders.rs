@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use skep_model::ServiceId;
-use skep_model::backup::{BackupRun, Job, LOADER_LABEL, Loader, Part};
-use skep_model::service::{Mode, Service, ServiceSpec};
-use skep_model::task::{Placement, TaskState};
-use skep_model::volume::mounts::SCOPE_LABEL;
+use skep_model::data::backup::{BackupRun, Job, LOADER_LABEL, Loader, Part};
+use skep_model::data::volume::mounts::SCOPE_LABEL;
+use skep_model::services::service::{Mode, Service, ServiceSpec};
+use skep_model::services::task::{Placement, TaskState};
 use skep_store::{Change, View};
 
 use crate::ctx::IdSource;

@@ -24,13 +24,13 @@ mod upkeep;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_model::backup::{
+use skep_model::data::backup::{
     BackupHistory, BackupRun, BackupTarget, IMAGES, Job, MAX_VOLUMES_PER_RUN, Part, SWARM_STATE, Stage, TargetSlot,
     Work,
 };
+use skep_model::data::volume::Volume;
+use skep_model::deploys::stack::{Phase, Rollout, Stack};
 use skep_model::resource::ONLY;
-use skep_model::stack::{Phase, Rollout, Stack};
-use skep_model::volume::Volume;
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 

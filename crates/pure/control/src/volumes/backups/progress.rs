@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::backup::{Job, JobResult, JobState, Part, Stage, Work};
-use skep_model::node::NodeState;
+use skep_model::data::backup::{Job, JobResult, JobState, Part, Stage, Work};
+use skep_model::nodes::node::NodeState;
 use skep_store::View;
 
 use super::restore;

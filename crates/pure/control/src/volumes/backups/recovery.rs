@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::backup::{BackupRun, RecoveryStep, StepState, Work};
+use skep_model::data::backup::{BackupRun, RecoveryStep, StepState, Work};
 use skep_model::resource::{ONLY, Resource};
 use skep_store::View;
 

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::backup::Details;
-use skep_model::service::Service;
-use skep_model::task::TaskState;
+use skep_model::data::backup::Details;
+use skep_model::services::service::Service;
+use skep_model::services::task::TaskState;
 use skep_store::Format;
 
 use super::run::Scene;

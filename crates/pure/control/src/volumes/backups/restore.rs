@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::backup::{Job, JobResult, Part, Protection, Restoration, Snapshot, Trial};
-use skep_model::service::Service;
-use skep_model::stack::previews::Preview;
-use skep_model::stack::{DataStep, Revision};
-use skep_model::volume::claims::split_volume_name;
-use skep_model::volume::mounts::{FOLDER_LABEL, of_slot};
-use skep_model::volume::{Marker, Origin, Volume, VolumeStatus};
+use skep_model::data::backup::{Job, JobResult, Part, Protection, Restoration, Snapshot, Trial};
+use skep_model::data::volume::claims::split_volume_name;
+use skep_model::data::volume::mounts::{FOLDER_LABEL, of_slot};
+use skep_model::data::volume::{Marker, Origin, Volume, VolumeStatus};
+use skep_model::deploys::stack::previews::Preview;
+use skep_model::deploys::stack::{DataStep, Revision};
+use skep_model::services::service::Service;
 use skep_model::{NodeId, STACK_LABEL, ServiceId, VolumeId};
 use skep_store::View;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skep_model::backup::{BackupRun, BackupTarget, Protection, RunStatus, Stage, TargetSlot, Work};
+use skep_model::data::backup::{BackupRun, BackupTarget, Protection, RunStatus, Stage, TargetSlot, Work};
 use skep_model::id::base36_25;
 use skep_model::resource::Resource;
 use skep_model::{NodeId, Timestamp};

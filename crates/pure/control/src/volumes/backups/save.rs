@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::backup::policy::{CONSISTENCY_LABEL, DEFAULT_MAX_PAUSE, DUMP};
-use skep_model::backup::{
+use skep_model::data::backup::policy::{CONSISTENCY_LABEL, DEFAULT_MAX_PAUSE, DUMP};
+use skep_model::data::backup::{
     BackupHistory, Details, Job, Lineage, MAX_VOLUMES_PER_RUN, Method, Part, SWARM_STATE, subject,
 };
-use skep_model::task::TaskState;
-use skep_model::volume::Marker;
-use skep_model::volume::claims::VolumeClaim;
-use skep_model::volume::mounts::FOLDER_LABEL;
+use skep_model::data::volume::Marker;
+use skep_model::data::volume::claims::VolumeClaim;
+use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::services::task::TaskState;
 use skep_model::{NodeId, ServiceId};
 
 use super::run::{GivenUp, Run, Scene};

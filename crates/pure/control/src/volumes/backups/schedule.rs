@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_model::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, Method, ReleaseBackup, SWARM_STATE, Work};
-use skep_model::stack::{DataStep, Revision, Stack};
+use skep_model::data::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, Method, ReleaseBackup, SWARM_STATE, Work};
+use skep_model::deploys::stack::{DataStep, Revision, Stack};
 
 use super::run::{Run, Scene};
 use crate::volumes::policies::{self, stack_of};

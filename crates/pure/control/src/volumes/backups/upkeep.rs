@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::backup::{BackupRun, Job, Part, ReleaseBackup, Retention, SWARM_STATE, Snapshot, Work};
+use skep_model::data::backup::{BackupRun, Job, Part, ReleaseBackup, Retention, SWARM_STATE, Snapshot, Work};
 use skep_store::View;
 
 use super::progress;

@@ -2,8 +2,8 @@
 
 use skep_access::block_copies::unfit_for_copies;
 use skep_model::NodeId;
-use skep_model::node::Availability;
-use skep_model::volume::MoveCause;
+use skep_model::data::volume::MoveCause;
+use skep_model::nodes::node::Availability;
 use skep_store::View;
 
 use crate::fit::Destinations;

@@ -3,8 +3,8 @@
 
 use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;
-use skep_model::volume::Move;
-use skep_model::volume::replication::{Pair, PairPhase};
+use skep_model::data::volume::Move;
+use skep_model::data::volume::replication::{Pair, PairPhase};
 use skep_store::View;
 
 use crate::volumes::pairs::{answer_of, host_problem, link_problem};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use skep_model::task::TaskState;
-use skep_model::volume::{ArrivalState, Home, Move, MoveCause, Phase, SpentCopy};
+use skep_model::data::volume::{ArrivalState, Home, Move, MoveCause, Phase, SpentCopy};
+use skep_model::services::task::TaskState;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{SlotKey, View};
 

@@ -5,8 +5,8 @@
 
 use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;
-use skep_model::volume::replication::{BlockCopy, CopiesRequest, Pair, PairPhase, PairSide};
-use skep_model::volume::{Home, Origin};
+use skep_model::data::volume::replication::{BlockCopy, CopiesRequest, Pair, PairPhase, PairSide};
+use skep_model::data::volume::{Home, Origin};
 use skep_store::View;
 
 use crate::volumes::pairs::{all_copies, unforeseen_copy};

@@ -13,7 +13,7 @@
 //! - A copy that is behind has begun to catch up from the other, so the other has every write.
 //! - Otherwise both must be there, and DRBD compares their generations.
 
-use skep_model::volume::replication::{BlockCopy, DiskState, Pair, PeerLink};
+use skep_model::data::volume::replication::{BlockCopy, DiskState, Pair, PeerLink};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {

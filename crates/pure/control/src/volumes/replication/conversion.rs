@@ -4,10 +4,10 @@
 //! stopped. One change in the store then makes the new copy the volume's data.
 
 use skep_access::block_copies::unfit_for_copies;
+use skep_model::data::volume::replication::labels::{SIZE_LABEL, room_for};
+use skep_model::data::volume::replication::{Conversion, ConversionFailure, CopiesRequest, CopyContent, PairSide};
+use skep_model::data::volume::{ArrivalState, HostVolumes, Origin};
 use skep_model::size::format_bytes;
-use skep_model::volume::replication::labels::{SIZE_LABEL, room_for};
-use skep_model::volume::replication::{Conversion, ConversionFailure, CopiesRequest, CopyContent, PairSide};
-use skep_model::volume::{ArrivalState, HostVolumes, Origin};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use skep_access::block_copies::address;
-use skep_model::secret::SecretBytes;
-use skep_model::service::Protocol;
-use skep_model::volume::replication::{PORTS, Pair, PairLink};
+use skep_model::containers::secret::SecretBytes;
+use skep_model::data::volume::replication::{PORTS, Pair, PairLink};
+use skep_model::services::service::Protocol;
 use skep_store::View;
 
 use crate::ctx::IdSource;

@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use skep_access::block_copies::copy_of;
-use skep_model::volume::Move;
-use skep_model::volume::replication::{
+use skep_model::data::volume::Move;
+use skep_model::data::volume::replication::{
     BlockCopy, DiskState, DrbdDevice, Pair, PairPhase, PairSide, PeerLink, Takeover,
 };
 use skep_store::View;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use skep_access::block_copies::{address, unfit_for_copies};
-use skep_model::node::NodeState;
-use skep_model::volume::replication::{Pair, PairPhase, PairSide};
-use skep_model::volume::{SPENT_KEPT, SpentCopy};
+use skep_model::data::volume::replication::{Pair, PairPhase, PairSide};
+use skep_model::data::volume::{SPENT_KEPT, SpentCopy};
+use skep_model::nodes::node::NodeState;
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 

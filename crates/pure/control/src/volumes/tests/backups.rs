@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use skep_model::backup::{
+use skep_model::data::backup::{
     BackupHistory, BackupRun, BackupTarget, Consistency, Job, JobResult, JobState, Protection, RecoveryKey, Retention,
     RunStatus, SWARM_STATE, Snapshot, Stage, Target, Work,
 };
-use skep_model::node::ManagerInfo;
+use skep_model::nodes::node::ManagerInfo;
 use skep_model::resource::{ONLY, Resource};
-use skep_model::service::ServiceSpec;
+use skep_model::services::service::ServiceSpec;
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::{Batch, Change, Format};
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_agent::volumes::{Step, may_use, must_fetch, next_step, settled_removals};
-use skep_model::assignment::AssignmentSet;
-use skep_model::backup::RunOrder;
-use skep_model::volume::search::{SearchOutcome, answer};
-use skep_model::volume::{Arrival, ArrivalState, Duty, HostVolumes, LocalVolume, SetAsideCopy, StandbyCopy};
+use skep_model::data::backup::RunOrder;
+use skep_model::data::volume::search::{SearchOutcome, answer};
+use skep_model::data::volume::{Arrival, ArrivalState, Duty, HostVolumes, LocalVolume, SetAsideCopy, StandbyCopy};
+use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{STACK_LABEL, TaskId};
 
 #[derive(Default)]

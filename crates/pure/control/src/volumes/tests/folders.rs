@@ -1,10 +1,11 @@
 //! Tests of placement for two cases from Compose files: services that share a bind mount, and replicas that share a
 //! volume.
 
-use skep_model::node::Availability;
-use skep_model::task::MountKind;
-use skep_model::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL, marker_name};
-use skep_model::{STACK_LABEL, backup};
+use skep_model::STACK_LABEL;
+use skep_model::data::backup;
+use skep_model::data::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL, marker_name};
+use skep_model::nodes::node::Availability;
+use skep_model::services::task::MountKind;
 
 use super::*;
 use crate::tests::replicas;

@@ -1,7 +1,7 @@
 //! Tests that a task runs on the node that has its volume, or waits for that node.
 
-use skep_model::volume::mounts::SCOPE_LABEL;
-use skep_model::volume::{Home, Origin, SetAsideCopy};
+use skep_model::data::volume::mounts::SCOPE_LABEL;
+use skep_model::data::volume::{Home, Origin, SetAsideCopy};
 
 use super::*;
 use crate::tests::replicas;

@@ -1,11 +1,11 @@
 //! Tests of volume moves: the data follows its tasks, and after any failure one complete copy is in use.
 
 use skep_model::STACK_LABEL;
-use skep_model::node::Availability;
-use skep_model::service::{Mode, UpdateConfig, UpdateOrder, UpdateState};
-use skep_model::task::VolumeOptions;
-use skep_model::volume::{Home, HostVolumes, Origin};
-use skep_model::volume_owner::CONFINED_LABEL;
+use skep_model::data::volume::{Home, HostVolumes, Origin};
+use skep_model::data::volume_owner::CONFINED_LABEL;
+use skep_model::nodes::node::Availability;
+use skep_model::services::service::{Mode, UpdateConfig, UpdateOrder, UpdateState};
+use skep_model::services::task::VolumeOptions;
 
 use super::*;
 use crate::tests::replicas;

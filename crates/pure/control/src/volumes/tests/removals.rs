@@ -1,6 +1,6 @@
 //! Tests that a removed volume is kept for a day, and is then deleted.
 
-use skep_model::volume::{SetAsideCopy, Volume};
+use skep_model::data::volume::{SetAsideCopy, Volume};
 
 use super::{DAY, SECOND, swarm};
 use crate::tests::World;

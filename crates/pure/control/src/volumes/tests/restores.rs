@@ -1,8 +1,8 @@
 //! Tests of restores: in place, on another node, and before the first deploy.
 
-use skep_model::backup::{BackupRun, Job, JobResult, JobState, Restoration, Work};
+use skep_model::data::backup::{BackupRun, Job, JobResult, JobState, Restoration, Work};
+use skep_model::data::volume::SetAsideCopy;
 use skep_model::resource::Resource;
-use skep_model::volume::SetAsideCopy;
 use skep_model::{MAX_CHANGES_PER_BATCH, TaskId};
 use skep_store::Change;
 
@@ -133,6 +133,6 @@ fn a_claim_that_is_restored_for_another_namespace_belongs_to_that() {
     let mut world = swarm_with_target(1);
     let source = Restoration::new("default_pvc.data", snapshot(world.now));
     world.request("restore", Work::Restore { volumes: [("test_pvc.data".to_owned(), source)].into(), node: None });
-    let volume = world.view().get::<skep_model::volume::Volume>("test_pvc.data").unwrap();
+    let volume = world.view().get::<skep_model::data::volume::Volume>("test_pvc.data").unwrap();
     assert_eq!(volume.spec.labels[skep_model::STACK_LABEL], "test");
 }

@@ -1,9 +1,9 @@
 //! Tests that no task starts empty, or on an older copy, while a node has its data.
 
-use skep_model::node::Availability;
-use skep_model::task::MountKind;
-use skep_model::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL};
-use skep_model::volume::search::SearchOutcome;
+use skep_model::data::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL};
+use skep_model::data::volume::search::SearchOutcome;
+use skep_model::nodes::node::Availability;
+use skep_model::services::task::MountKind;
 
 use super::*;
 use crate::tests::replicas;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use skep_model::ServiceId;
-use skep_model::node::Availability;
-use skep_model::volume::StandbyCopy;
+use skep_model::data::volume::StandbyCopy;
+use skep_model::nodes::node::Availability;
 
 use super::{DAY, SECOND, constrain, label, mount, swarm};
 use crate::tests::{World, node_id};

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use skep_model::certificate_request::CertificateRequest;
 use skep_model::kubernetes::ObjectName;
+use skep_model::routing::certificate_request::CertificateRequest;
 
 use super::{request, secrets};
 use crate::json::Json;

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use skep_control::certificates::issuers::is_for_admins;
 use skep_kubeapi::{Status, catalog, validate};
-use skep_model::certificate_request::{CertificateIssuer, CertificateRequest};
 use skep_model::kubernetes::ObjectName;
+use skep_model::routing::certificate_request::{CertificateIssuer, CertificateRequest};
 use skep_store::View;
 
 use super::{annotated, request, secrets, status};

@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use skep_control::certificates::issuers::is_for_admins;
 use skep_kubeapi::Status;
-use skep_model::certificate_request::{AcmeSolver, CertificateIssuer};
+use skep_model::routing::certificate_request::{AcmeSolver, CertificateIssuer};
 use skep_routes::settings::Resolver;
 use skep_store::View;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_kubeapi::Status;
-use skep_model::certificate_request::{
+use skep_model::routing::certificate_request::{
     CertificateRequest, KeyType, KeyUsage, RenewBefore, RequestedCertificate, SubjectPart,
 };
 use skep_model::time::duration_within;

@@ -4,13 +4,13 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use skep_control::certificates::requests::is_in_secret;
 use skep_model::Labels;
-use skep_model::certificate_request::{
-    AUTHORITY, CHAIN, CertificateRequest, GrantedCertificate, IssuerAttempt, PRIVATE_KEY, RequestProgress,
-    RequestedCertificate,
-};
 use skep_model::kubernetes::data::DataSet;
 use skep_model::kubernetes::{Document, ObjectName};
 use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::routing::certificate_request::{
+    AUTHORITY, CHAIN, CertificateRequest, GrantedCertificate, IssuerAttempt, PRIVATE_KEY, RequestProgress,
+    RequestedCertificate,
+};
 use skep_store::{Change, View};
 
 use crate::json::Json;

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 use skep_control::certificates::{issuers, requests};
-use skep_model::certificate::is_public_reason;
-use skep_model::certificate_request::{CertificateIssuer, CertificateRequest};
 use skep_model::kubernetes::ObjectName;
 use skep_model::kubernetes::data::DataSet;
 use skep_model::resource::Stored;
+use skep_model::routing::certificate::is_public_reason;
+use skep_model::routing::certificate_request::{CertificateIssuer, CertificateRequest};
 use skep_store::View;
 
 use crate::json::Json;

@@ -8,7 +8,7 @@ use skep_control::certificates::{Facts, Keeper, Lane, Refusal, requests};
 use skep_control::routing::Routing;
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
-use skep_model::certificate_request::SignedKey;
+use skep_model::routing::certificate_request::SignedKey;
 use skep_routes::certificates::Validity;
 use skep_routes::settings::Challenge;
 

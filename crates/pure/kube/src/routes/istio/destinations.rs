@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::calls::CallRule;
-use skep_model::selector::Selector;
+use skep_model::kubernetes::selector::Selector;
 
 use super::reach;
 use crate::fields::{Fields, Use};

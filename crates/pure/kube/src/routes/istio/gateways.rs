@@ -7,7 +7,7 @@ use skep_kubeapi::Status;
 use skep_kubeapi::catalog::ISTIO_GATEWAYS;
 use skep_model::kubernetes::ObjectName;
 use skep_model::kubernetes::calls::ROOT_NAMESPACE;
-use skep_model::route_set::{Entrance, EntranceProtocol, HostMatch};
+use skep_model::kubernetes::route_set::{Entrance, EntranceProtocol, HostMatch};
 
 use crate::fields::{Fields, Use};
 use crate::json::Json;

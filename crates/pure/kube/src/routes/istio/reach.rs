@@ -4,8 +4,8 @@
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::calls::{CallRule, PodScope, ROOT_NAMESPACE};
+use skep_model::kubernetes::selector::Selector;
 use skep_model::kubernetes::services::{CLUSTER_DOMAIN, ClusterService};
-use skep_model::selector::Selector;
 
 use crate::fields::Use;
 use crate::json::Json;

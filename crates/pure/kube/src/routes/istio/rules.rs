@@ -2,7 +2,7 @@
 
 use skep_kubeapi::Status;
 use skep_model::kubernetes::calls::PortRoute;
-use skep_model::route_set::{
+use skep_model::kubernetes::route_set::{
     BackendProtocol, HeaderEdits, HostRoute, MILLION, PathEdit, PathMatch, RouteAttempts, RouteBackend, RouteFilter,
     RouteRetries, RouteShare, UrlEdit, ValueMatch,
 };

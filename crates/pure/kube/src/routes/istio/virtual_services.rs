@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::calls::{CallRoutes, CallRule, PortRoute};
-use skep_model::route_set::{HostRoute, RouteFilter, RouteSet};
+use skep_model::kubernetes::route_set::{HostRoute, RouteFilter, RouteSet};
 
 use super::gateways::{self, Server, outer_port};
 use super::{reach, rules};

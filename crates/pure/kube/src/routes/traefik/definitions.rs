@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::route_set::{RouteSet, SecretFile};
+use skep_model::kubernetes::route_set::{RouteSet, SecretFile};
 use skep_routes::OBJECT_PROVIDER;
 
 use crate::routes::admission::MAX_BYTES;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_model::kubernetes::ObjectName;
-use skep_model::route_set::{RouteBackend, RouteSet, service_of_host};
+use skep_model::kubernetes::route_set::{RouteBackend, RouteSet, service_of_host};
 
 use super::definitions::Definitions;
 use crate::json::Json;

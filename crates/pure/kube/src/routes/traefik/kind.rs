@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
-use skep_model::route_set::RouteSet;
+use skep_model::kubernetes::route_set::RouteSet;
 use skep_routes::settings::DEFAULT;
 
 use super::definitions::{Definitions, public_name};

@@ -1,7 +1,7 @@
 //! Traefik's kinds Middleware and `MiddlewareTCP`, converted to options of skep's proxy.
 
 use skep_kubeapi::Status;
-use skep_model::route_set::SecretFile;
+use skep_model::kubernetes::route_set::SecretFile;
 
 use super::definitions::Definitions;
 use super::forward_auth::call_server;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::kubernetes::ObjectName;
-use skep_model::route_set::{RouteFilter, RouteSet};
+use skep_model::kubernetes::route_set::{RouteFilter, RouteSet};
 use skep_routes::OBJECT_PROVIDER;
 use skep_store::View;
 

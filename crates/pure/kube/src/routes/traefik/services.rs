@@ -1,7 +1,7 @@
 //! Compiles the backends of Traefik's routes, and the kinds `TraefikService` and `ServersTransport`.
 
 use skep_kubeapi::Status;
-use skep_model::route_set::{RouteBackend, SecretFile};
+use skep_model::kubernetes::route_set::{RouteBackend, SecretFile};
 use skep_routes::OBJECT_PROVIDER;
 
 use super::definitions::Definitions;

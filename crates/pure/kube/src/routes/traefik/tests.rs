@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 use skep_control::routing::Routing;
 use skep_kubeapi::Status;
-use skep_model::route_set::RouteSet;
+use skep_model::kubernetes::route_set::RouteSet;
 
 use crate::routes::tests::{ingress, reach};
 use crate::testing::Cluster;

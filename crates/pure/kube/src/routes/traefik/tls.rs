@@ -1,7 +1,7 @@
 //! Traefik's kinds `TLSOption` and `TLSStore`, converted to TLS options of skep's proxy.
 
 use skep_kubeapi::Status;
-use skep_model::route_set::SecretFile;
+use skep_model::kubernetes::route_set::SecretFile;
 use skep_routes::OBJECT_PROVIDER;
 use skep_routes::settings::DEFAULT;
 

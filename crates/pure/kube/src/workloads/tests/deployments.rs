@@ -1,6 +1,6 @@
 //! Tests of Deployments and `ReplicaSets`: rollouts, pausing, undo and autoscaling.
 
-use skep_model::automation::scale::Scaling;
+use skep_model::deploys::automation::scale::Scaling;
 
 use super::*;
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use skep_control::{IdSource, SeededIds};
 use skep_model::NodeId;
-use skep_model::assignment::TaskReport;
-use skep_model::node::NodeState;
-use skep_model::pod_status::PodStatus;
-use skep_model::task::TaskStatus;
+use skep_model::nodes::node::NodeState;
+use skep_model::services::pod_status::PodStatus;
+use skep_model::services::task::TaskStatus;
+use skep_model::worker::assignment::TaskReport;
 use skep_store::{Change, View};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Tests of Jobs and `CronJobs`: retries, deadlines, overlapping runs and failure policies.
 
-use skep_model::pod_status::{ContainerReport, PodStatus, RunEnd};
+use skep_model::services::pod_status::{ContainerReport, PodStatus, RunEnd};
 
 use super::*;
 

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_control::membership;
-use skep_model::assignment::TaskReport;
-use skep_model::pod_status::PodStatus;
-use skep_model::task::{Task, TaskState, TaskStatus};
+use skep_model::services::pod_status::PodStatus;
+use skep_model::services::task::{Task, TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_store::Change;
 
 use crate::json::Json;

@@ -1,7 +1,7 @@
 //! Tests of pods that outlive, leave or join their workload, and of deleted workloads that wait for their pods.
 
 use serde_json::{Value, json};
-use skep_model::task::TaskState;
+use skep_model::services::task::TaskState;
 
 use super::{Web, manifest, template};
 use crate::json::Json;

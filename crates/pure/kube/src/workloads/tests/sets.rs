@@ -1,6 +1,6 @@
 //! Tests of `StatefulSets` and `DaemonSets`: the order of starts and updates, and nodes that are down.
 
-use skep_model::pod_status::PodStatus;
+use skep_model::services::pod_status::PodStatus;
 
 use super::*;
 use crate::verbs::Verb;

@@ -1,7 +1,7 @@
 //! Tests of kubectl and the docker CLI working on the same services and workloads.
 
 use skep_access::{Caller, Intent, RegistryAuthFrom};
-use skep_model::service::{Mode, Service, ServiceSpec};
+use skep_model::services::service::{Mode, Service, ServiceSpec};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::Change;
 
@@ -77,5 +77,5 @@ fn a_label_changes_one_pod_and_replaces_none() {
     }
     web.delete_pods();
     assert_eq!(web.names("pods").len(), 1);
-    assert_eq!(web.cluster.view().all::<skep_model::workload::PodEdit>().count(), 0);
+    assert_eq!(web.cluster.view().all::<skep_model::kubernetes::workload::PodEdit>().count(), 0);
 }

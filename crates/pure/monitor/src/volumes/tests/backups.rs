@@ -1,12 +1,12 @@
 //! Tests of the status rows and alerts of backups and standbys. The leader's real decisions produce the states.
 
-use skep_model::backup::{
+use skep_model::data::backup::{
     BackupRun, BackupTarget, Consistency, Details, JobProgress, JobResult, JobState, RecoveryKey, Retention,
     SWARM_STATE, Snapshot, Target, Work,
 };
-use skep_model::overview::RunRow;
+use skep_model::data::volume::{Failover, StandbyCopy};
+use skep_model::monitoring::overview::RunRow;
 use skep_model::resource::ONLY;
-use skep_model::volume::{Failover, StandbyCopy};
 
 use super::*;
 

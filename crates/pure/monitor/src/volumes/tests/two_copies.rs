@@ -1,10 +1,10 @@
 //! Tests of the status rows and alerts of replicated volumes.
 
 use skep_model::VolumeId;
-use skep_model::assignment::TaskReport;
-use skep_model::node::NodeStatus;
-use skep_model::task::TaskStatus;
-use skep_model::volume::replication::*;
+use skep_model::data::volume::replication::*;
+use skep_model::nodes::node::NodeStatus;
+use skep_model::services::task::TaskStatus;
+use skep_model::worker::assignment::TaskReport;
 
 use super::*;
 

@@ -5,7 +5,7 @@ use skep_cluster::message::{Down, Trust, Welcome};
 use skep_cluster::transport::pack;
 use skep_cluster::transport::proto::Envelope;
 use skep_model::SessionId;
-use skep_model::cluster::GossipKey;
+use skep_model::nodes::cluster::GossipKey;
 use tokio::sync::mpsc;
 use tonic::Status;
 

@@ -9,7 +9,7 @@ use skep_cluster::message::Down;
 use skep_cluster::transport::HostsNetwork;
 use skep_control::dispatch::{due_keys, managers, rotate_overlay_keys, rotate_tunnel_keys};
 use skep_control::large_swarm::is_large;
-use skep_model::node::NodeState;
+use skep_model::nodes::node::NodeState;
 use skep_store::Change;
 
 use super::Input;

@@ -8,8 +8,8 @@ use futures_util::future::OptionFuture;
 use skep_agent::volumes::replication::{CopyState, Step, creation, must_convert, next_step};
 use skep_drbd::Replicas;
 use skep_engine::Engine;
-use skep_model::volume::replication::{BlockCopy, CopyContent, CopyNote, CopyRole};
-use skep_model::volume::{Duty, VolumeOrder};
+use skep_model::data::volume::replication::{BlockCopy, CopyContent, CopyNote, CopyRole};
+use skep_model::data::volume::{Duty, VolumeOrder};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

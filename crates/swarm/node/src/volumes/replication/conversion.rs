@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use skep_agent::volumes::fetch::Fetch;
+use skep_model::data::volume::replication::CopyRole;
+use skep_model::data::volume::{Arrival, ArrivalState, Marker, VolumeOrder};
 use skep_model::error::sentence;
-use skep_model::volume::replication::CopyRole;
-use skep_model::volume::{Arrival, ArrivalState, Marker, VolumeOrder};
 use skep_os::clock::{now, since_boot};
 use skep_os::{blocking, in_background};
 use tokio::sync::{Semaphore, watch};

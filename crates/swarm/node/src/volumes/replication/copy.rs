@@ -7,9 +7,9 @@ use std::sync::{Arc, OnceLock};
 use skep_agent::volumes::replication::{CopyState, Offer, Step};
 use skep_drbd::{Replica, Replicas};
 use skep_engine::Engine;
+use skep_model::data::volume::Marker;
+use skep_model::data::volume::replication::CopyNote;
 use skep_model::error::sentence;
-use skep_model::volume::Marker;
-use skep_model::volume::replication::CopyNote;
 use skep_os::{blocking, in_background};
 
 /// The folder of the volume's files on the device. The root also has `lost+found`.

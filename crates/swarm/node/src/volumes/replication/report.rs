@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use skep_model::volume::replication::{BlockCopy, DrbdDevice, DrbdSupport, PeerLink};
-use skep_model::volume::{Arrival, HostVolumes};
+use skep_model::data::volume::replication::{BlockCopy, DrbdDevice, DrbdSupport, PeerLink};
+use skep_model::data::volume::{Arrival, HostVolumes};
 
 /// The progress of a resync is reported at this period, and the used space is read at it.
 pub(super) const FIGURES_PERIOD: Duration = Duration::from_secs(2);
@@ -96,7 +96,7 @@ impl Damper {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::volume::replication::DiskState;
+    use skep_model::data::volume::replication::DiskState;
 
     use super::*;
 

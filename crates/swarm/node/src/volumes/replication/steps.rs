@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_agent::volumes::replication::Step;
-use skep_model::volume::replication::CopyNote;
+use skep_model::data::volume::replication::CopyNote;
 use tokio::task::JoinSet;
 
 use super::attempts::Attempts;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_drbd::support::{is_in_first_network, lacking_software, watch_software};
-use skep_model::volume::replication::DrbdSupport;
+use skep_model::data::volume::replication::DrbdSupport;
 use skep_os::blocking;
 use tokio::net::unix::pipe;
 use tokio::sync::watch;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use skep_agent::volumes::replication::must_convert;
-use skep_model::volume::replication::CopyContent;
-use skep_model::volume::{Arrival, ArrivalState, Marker};
+use skep_model::data::volume::replication::CopyContent;
+use skep_model::data::volume::{Arrival, ArrivalState, Marker};
 
 use super::BlockDue;
 use crate::HostId;

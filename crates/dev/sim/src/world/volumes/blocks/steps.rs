@@ -10,8 +10,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use skep_agent::volumes::replication::{CopyState, Offer, Step, creation, next_step, step_to_leave};
-use skep_model::volume::replication::{BlockCopy, CopyNote, DiskState, DrbdDevice, DrbdSupport};
-use skep_model::volume::{Arrival, Duty, HostVolumes, Marker, VolumeOrder};
+use skep_model::data::volume::replication::{BlockCopy, CopyNote, DiskState, DrbdDevice, DrbdSupport};
+use skep_model::data::volume::{Arrival, Duty, HostVolumes, Marker, VolumeOrder};
 
 use crate::HostId;
 use crate::trace::Detail;

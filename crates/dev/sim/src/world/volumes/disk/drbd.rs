@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use skep_model::volume::replication::{DiskState, DrbdDevice, LinkOrder, PeerLink};
+use skep_model::data::volume::replication::{DiskState, DrbdDevice, LinkOrder, PeerLink};
 
 use super::generations::{Generations, Kinship};
 use super::{Folder, Writes};

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use futures_util::FutureExt as _;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use skep_image::no_events;
-use skep_model::volume::{HostVolumes, Marker};
+use skep_model::data::volume::{HostVolumes, Marker};
 use skep_model::{ErrorKind, Labels, VolumeId};
 
 use super::{filters, named, store};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_image::no_events;
-use skep_model::volume::occupancy::KnownHomes;
-use skep_model::volume::{HostVolumes, Marker};
+use skep_model::data::volume::occupancy::KnownHomes;
+use skep_model::data::volume::{HostVolumes, Marker};
 use skep_model::{ErrorKind, Labels, Timestamp, VolumeId};
 
 use super::{filters, named, store};

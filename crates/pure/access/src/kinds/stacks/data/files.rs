@@ -3,22 +3,22 @@
 
 use std::collections::BTreeSet;
 
+use skep_model::containers::shipped::{FileRules, Shipped, is_in, is_in_any};
+use skep_model::data::seed::SurveyQuery;
+use skep_model::deploys::stack::Content;
+use skep_model::deploys::stack::plan::{DataPlan, PlannedImport};
+use skep_model::deploys::stack::tree::{Tree, TreeRequest};
 use skep_model::path::clean;
-use skep_model::seed::SurveyQuery;
-use skep_model::shipped::{FileRules, Shipped, is_in, is_in_any};
-use skep_model::stack::Content;
-use skep_model::stack::plan::{DataPlan, PlannedImport};
-use skep_model::stack::tree::{Tree, TreeRequest};
-use skep_model::task::{ContainerSpec, Mount};
+use skep_model::services::task::{ContainerSpec, Mount};
 use skep_store::Format;
 
 use super::verdict::{Judge, Verdict};
 use crate::denied::{Denied, Result};
 use crate::intent::{Consent, Deployment};
-use crate::kinds::data_rules::{is_same_part, subpath};
+use crate::kinds::recovery::transfers::is_provisional;
 use crate::kinds::stacks::present::Present;
-use crate::kinds::transfers::is_provisional;
-use crate::kinds::volume_facts::{describe, epoch, exists, home, is_forgotten, list, survey};
+use crate::kinds::storage::data_rules::{is_same_part, subpath};
+use crate::kinds::storage::volume_facts::{describe, epoch, exists, home, is_forgotten, list, survey};
 use crate::request::Request;
 
 /// Limit of the files that one consent replaces. The specs of the tasks list them.
@@ -323,7 +323,7 @@ fn compare(
 /// The first line has all the facts, because the status of a followed branch shows no more.
 fn refusal(tree: &Tree, volume: &str, conflicts: &[&str], unclear: &[&str]) -> String {
     let all = [conflicts, unclear].concat();
-    let mut above_first = skep_model::shipped::ancestors(all.first().copied().unwrap_or_default());
+    let mut above_first = skep_model::containers::shipped::ancestors(all.first().copied().unwrap_or_default());
     let common = above_first.find(|folder| all.iter().all(|path| is_in(path, folder))).unwrap_or_default();
     let (root, common) = (tree.shown(""), tree.shown(common));
     let mut text = format!("nothing was deployed, because {root} differs from {volume} in files that may be data.");

@@ -1,14 +1,14 @@
 //! Refuses to fill a relative bind mount with the client's files while a node still has the data that
 //! `docker compose up` wrote to that path.
 
+use skep_model::data::volume::{ComposeFolder, HostVolumes};
+use skep_model::deploys::stack::tree::TreeRequest;
 use skep_model::path::clean;
-use skep_model::stack::tree::TreeRequest;
-use skep_model::storage::is_within;
-use skep_model::volume::{ComposeFolder, HostVolumes};
+use skep_model::services::storage::is_within;
 use skep_store::View;
 
 use crate::intent::Consent;
-use crate::kinds::volume_facts::exists;
+use crate::kinds::storage::volume_facts::exists;
 
 pub(super) fn refusal(view: &View, stack: &str, requested: &TreeRequest, consent: &Consent) -> Option<String> {
     let (tree, shown) = (&requested.tree, requested.tree.shown(""));

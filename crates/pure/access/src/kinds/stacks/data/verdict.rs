@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::seed::{Difference, State, Survey, names};
-use skep_model::shipped::{ancestors, is_in_any, split};
-use skep_model::stack::tree::TreeRequest;
+use skep_model::containers::shipped::{ancestors, is_in_any, split};
+use skep_model::data::seed::{Difference, State, Survey, names};
+use skep_model::deploys::stack::tree::TreeRequest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict<'a> {
@@ -107,9 +107,9 @@ impl<'a> Judge<'a> {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::seed::{Fingerprint, Seed};
-    use skep_model::shipped::{Entry, FileTree};
-    use skep_model::stack::tree::Tree;
+    use skep_model::containers::shipped::{Entry, FileTree};
+    use skep_model::data::seed::{Fingerprint, Seed};
+    use skep_model::deploys::stack::tree::Tree;
 
     use super::Verdict::*;
     use super::*;

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::backup::{Restoration, TargetSlot};
-use skep_model::service::{Service, ServiceSpec};
-use skep_model::stack::plan::DataPlan;
-use skep_model::stack::request::StackRequest;
-use skep_model::stack::{Content, DataStep};
-use skep_model::volume::Volume;
-use skep_model::volume::database::Database;
-use skep_model::volume::mounts::HomedMount;
+use skep_model::data::backup::{Restoration, TargetSlot};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::database::Database;
+use skep_model::data::volume::mounts::HomedMount;
+use skep_model::deploys::stack::plan::DataPlan;
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::deploys::stack::{Content, DataStep};
+use skep_model::services::service::{Service, ServiceSpec};
 use skep_store::{PreviewName, View};
 
 use super::services::namesake;
-use crate::kinds::restores::{in_place, isolated};
+use crate::kinds::recovery::restores::{in_place, isolated};
 use crate::volume_use::written_mounts;
 
 /// Each volume that has no data yet gets the backup of the one that production mounts at the same place.

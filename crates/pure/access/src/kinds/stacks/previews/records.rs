@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use skep_model::STACK_LABEL;
+use skep_model::containers::secret::SecretBytes;
+use skep_model::data::volume::Volume;
+use skep_model::deploys::stack::Stack;
+use skep_model::deploys::stack::git::{GitSource, GitStatus};
+use skep_model::deploys::stack::previews::{
+    ALL, MAX_STACK_BYTES, Preview, PreviewRules, PreviewSettings, split, stack_name,
+};
+use skep_model::deploys::validate;
 use skep_model::resource::{Owner, Resource, ResourceKey};
-use skep_model::secret::SecretBytes;
-use skep_model::stack::Stack;
-use skep_model::stack::git::{GitSource, GitStatus};
-use skep_model::stack::previews::{ALL, MAX_STACK_BYTES, Preview, PreviewRules, PreviewSettings, split, stack_name};
-use skep_model::volume::Volume;
-use skep_model::{STACK_LABEL, validate};
 use skep_store::{Change, PreviewName, View};
 
 use crate::admitted::Admitted;

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use skep_model::Labels;
-use skep_model::automation::{cron, other_tools};
-use skep_model::backup::policy::SCHEDULE_LABEL;
-use skep_model::proxy::{HTTP_LABEL, ProxySettings};
-use skep_model::service::{Mode, Protocol, Service, ServiceSpec};
-use skep_model::settings::{DASHBOARD_DOMAIN, Settings};
-use skep_model::stack::request::StackRequest;
-use skep_model::task::MountKind;
-use skep_model::volume::database;
+use skep_model::admin::settings::{DASHBOARD_DOMAIN, Settings};
+use skep_model::data::backup::policy::SCHEDULE_LABEL;
+use skep_model::data::volume::database;
+use skep_model::deploys::automation::{cron, other_tools};
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::routing::proxy::{HTTP_LABEL, ProxySettings};
+use skep_model::services::service::{Mode, Protocol, Service, ServiceSpec};
+use skep_model::services::task::MountKind;
 use skep_routes::claims::{Claims, owner};
 use skep_routes::previews::{PORT_LABEL, Relocation};
 use skep_routes::selection::may_have_routes;
@@ -97,7 +97,9 @@ fn add_missing_routes(view: &View, preview: PreviewName<'_>, requested: &mut Sta
         ]);
         // The port is a guess, and may speak another protocol. As in production, any but 80 only has to listen.
         if port != 80 {
-            spec.labels.entry(skep_model::verdict::CHECK_LABEL.to_owned()).or_insert_with(|| "port".to_owned());
+            spec.labels
+                .entry(skep_model::monitoring::verdict::CHECK_LABEL.to_owned())
+                .or_insert_with(|| "port".to_owned());
         }
     }
 }

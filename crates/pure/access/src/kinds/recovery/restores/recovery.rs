@@ -1,0 +1,188 @@
+//! Chooses the snapshots from which a lost swarm is recovered: a snapshot of its state, and a snapshot of each volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::data::backup::{Lineage, Restoration, Snapshot, dependable};
+use skep_model::data::volume::Volume;
+use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::deploys::stack::{DataStep, Stack};
+use skep_model::resource::Stored;
+use skep_model::size::format_bytes;
+use skep_store::View;
+
+use super::choose::Catalog;
+use super::source::in_place;
+use crate::facts::Listing;
+use crate::kinds::recovery::backups::list;
+use crate::volume_use::written_mounts;
+
+/// Time after a state in which snapshots of volumes belong to it. They get their moment after their upload.
+const SAME_BACKUP: Duration = Duration::from_mins(30);
+
+/// A snapshot of a swarm's state.
+pub struct StateChoice {
+    pub snapshot: Snapshot,
+    /// Later snapshots of volumes belong to a later state. `None` for the last.
+    pub until: Option<Timestamp>,
+    pub notes: Vec<String>,
+}
+
+impl StateChoice {
+    /// `id` and `swarm` are beginnings, or empty. A swarm is only chosen by itself if it is alone, or if it has
+    /// replaced all others.
+    pub fn of(listing: &Listing, id: &str, swarm: &str, now: Timestamp) -> Result<Self, String> {
+        let all = dependable(&listing.snapshots, now);
+        let notes = Vec::from_iter(listing.trouble().into_iter().chain(listing.misdated(now)));
+        let mut found = Vec::from_iter(listing.snapshots.iter().filter(|it| it.id.starts_with(id)));
+        if id.is_empty() {
+            let mut seen = BTreeSet::new();
+            found = all.iter().copied().filter(|it| seen.insert(&it.details.swarm)).collect();
+            let is_replaced = |last: &Snapshot| {
+                let first_of_heirs = all.iter().rfind(|it| it.details.ancestors.contains(&last.details.swarm));
+                first_of_heirs.is_some_and(|first| first.moment > last.moment)
+            };
+            found.retain(|last| !swarm.is_empty() || !is_replaced(last));
+        }
+        found.retain(|it| it.details.swarm.starts_with(swarm));
+        let describe =
+            |it: &&Snapshot| format!("{:.8} (host {}, {})", it.details.swarm, it.host, it.moment.whole_seconds());
+        let snapshot = match found[..] {
+            [only] => only.clone(),
+            [] if listing.snapshots.is_empty() => return Err(
+                "it has no snapshot of a swarm's state; create a swarm, set this target with its recovery key, and \
+                 restore the volumes"
+                    .to_owned(),
+            ),
+            [] => return Err(format!("it has no such snapshot of a swarm's state. {}", notes.join(" "))),
+            _ if id.is_empty() => {
+                return Err(format!(
+                    "several swarms back up there; choose one with --from-swarm: {}",
+                    list(found.iter().map(describe))
+                ));
+            }
+            _ => return Err(format!("the ids of several snapshots begin with {id}; give more of it")),
+        };
+        let next = all.iter().rfind(|it| it.details.swarm == snapshot.details.swarm && it.moment > snapshot.moment);
+
+        let until = next.map(|next| next.moment.min(snapshot.moment.plus(SAME_BACKUP)));
+        Ok(Self { snapshot, until, notes })
+    }
+}
+
+/// The snapshots of a lost swarm's volumes. Each gets its newest, as `skep backup status` has said.
+#[derive(Default)]
+pub struct RecoveryChoice {
+    /// The volumes of one task come back together or not at all.
+    pub groups: Vec<BTreeMap<String, Restoration>>,
+    /// Volumes that were left out of backups on purpose, and have none.
+    pub empty: BTreeSet<String>,
+    pub plan: Vec<String>,
+    pub missing: Vec<String>,
+}
+
+impl RecoveryChoice {
+    /// The volumes in `at_hand` need none, because the host has their data.
+    pub fn of(view: &View, listings: &[Listing], lineage: &Lineage, at_hand: &[&str], now: Timestamp) -> Self {
+        let catalog = Catalog::new(listings, lineage.clone(), now);
+        let mut open =
+            BTreeSet::from_iter(view.all::<Volume>().filter(|it| it.status.home.node().is_some()).map(|it| it.name));
+        open.retain(|name| !at_hand.contains(name));
+        // The newest first, so that the old snapshot of a former companion holds no volume back.
+        let returned = rolled_back(view);
+        let mut choices =
+            Vec::from_iter(open.iter().map(|name| match (catalog.in_place(name, ""), returned.get(name)) {
+                (Ok(newest), Some((at, id))) if newest.snapshots[name].moment < *at => {
+                    (*name, catalog.in_place(name, id))
+                }
+                (newest, _) => (*name, newest),
+            }));
+        choices
+            .sort_by_key(|(name, choice)| std::cmp::Reverse(choice.as_ref().ok().map(|it| it.snapshots[name].moment)));
+        let is_off = crate::volume_use::left_out_of_backups(view);
+        let mut chosen = Self::default();
+        for (name, choice) in choices {
+            let is_saved =
+                listings.iter().any(|it| it.name == name && (it.problem.is_some() || !it.snapshots.is_empty()));
+            let is_folder = view.get::<Volume>(name).is_some_and(|it| it.spec.labels.contains_key(FOLDER_LABEL));
+            if is_off.contains(name) && !is_saved && !is_folder {
+                chosen.plan.push(format!("{name} starts empty, because its backups were switched off."));
+                chosen.empty.insert(name.to_owned());
+            } else if open.contains(name) {
+                let group = choice.and_then(|choice| {
+                    chosen.plan.extend(choice.notes);
+                    let wanted = choice.snapshots.into_iter().filter(|(name, _)| open.contains(name));
+                    wanted
+                        .map(|(name, snapshot)| Ok((name.to_owned(), in_place(view, name, snapshot, "", None)?)))
+                        .collect()
+                });
+                match group.and_then(|group| check_folders(view, &group, at_hand).map(|()| group)) {
+                    Ok(group) => chosen.add(group, &mut open),
+                    Err(reason) => chosen.missing.push(format!("The volume {name} cannot come back: {reason}.")),
+                }
+            }
+        }
+        // Where folders overlap, the newest files must arrive last.
+        chosen.groups.reverse();
+        chosen
+    }
+
+    fn add(&mut self, mut group: BTreeMap<String, Restoration>, open: &mut BTreeSet<&str>) {
+        // Several stacks can have one folder, as after a rename. All get its newest snapshot, which was chosen first.
+        for source in group.values_mut().filter(|source| source.folder.is_some() && source.loader.is_none()) {
+            let mut chosen = self.groups.iter().flat_map(BTreeMap::values);
+            if let Some(newer) = chosen.find(|other| other.folder == source.folder) {
+                source.clone_from(newer);
+            }
+        }
+        for (name, Restoration { snapshot, folder, .. }) in &mut group {
+            // With this list in every step, the record would grow with the square of the volumes.
+            snapshot.details.stack_volumes.clear();
+            open.remove(name.as_str());
+            let (size, moment) = (format_bytes(snapshot.bytes), snapshot.moment.whole_seconds());
+            self.plan.push(format!(
+                "{} is snapshot {} ({size}), from {moment}.",
+                folder.as_ref().map_or_else(|| name.clone(), |folder| format!("{name}, the folder {folder},")),
+                snapshot.short_id()
+            ));
+        }
+        self.groups.push(group);
+    }
+}
+
+/// The volumes to which a stack's last revision has given old data, with the time and the snapshot's id. An earlier
+/// backup has the data of the release that was undone.
+fn rolled_back(view: &View) -> BTreeMap<&str, (Timestamp, &str)> {
+    let of_stack = |stack: Stored<'_, Stack>| {
+        let number = stack.status.has_data_of.or_else(|| Some(view.last_good(stack.name)?.number))?;
+        let DataStep::Restore(volumes) = &view.revision(stack.name, number)?.data_step else { return None };
+        let at = stack.status.ended.get(&number).map(|ended| ended.at).or(stack
+            .status
+            .rollout
+            .as_ref()
+            .map(|it| it.since))?;
+        Some(volumes.iter().map(move |(name, source)| (name.as_str(), (at, source.snapshot.id.as_str()))))
+    };
+    view.all::<Stack>().filter_map(of_stack).flatten().collect()
+}
+
+/// Refuses a folder whose path gets another host's files. The folder that this host has goes first, and then one that a
+/// service uses.
+fn check_folders(view: &View, group: &BTreeMap<String, Restoration>, at_hand: &[&str]) -> Result<(), String> {
+    let home = |name: &str| view.get::<Volume>(name).and_then(|volume| volume.status.home.node());
+    let is_unused =
+        |name: &str| view.services().flat_map(|it| written_mounts(view, it)).all(|mount| mount.name != name);
+    let rank = |name: &str| (!at_hand.contains(&name), is_unused(name), home(name));
+    for (name, folder) in group.iter().filter_map(|(name, source)| Some((name.as_str(), source.folder.as_ref()?))) {
+        let mut others =
+            view.volumes_of_folder(folder).filter(|other| home(other).is_some() && home(other) != home(name));
+        if let Some(other) = others.find(|other| rank(other) < rank(name)) {
+            return Err(format!(
+                "{other} has the files of another host in {folder}. Join a further host, and run `skep backup restore \
+                 {name} --node NODE`"
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! Decides how a snapshot is restored: as the files of a volume, as the files of a host's folder, or by loading a
+//! database dump.
+
+use skep_model::containers::container::HealthConfig;
+use skep_model::data::backup::policy::{self, CONSISTENCY_LABEL, DUMP, LOAD_LABEL};
+use skep_model::data::backup::{Load, Loader, Policy, Restoration, Snapshot};
+use skep_model::data::volume::database::Database;
+use skep_model::deploys::stack::Content;
+use skep_model::services::service::Service;
+use skep_model::services::task::{Mount, MountKind, RestartCondition, RestartPolicy, TaskSpec};
+use skep_store::View;
+
+use crate::volume_use::written_mounts;
+
+/// `command` replaces the label's, unless it is empty. With `content`, a dump is loaded by that revision's database.
+pub(crate) fn in_place(
+    view: &View,
+    name: &str,
+    snapshot: &Snapshot,
+    command: &str,
+    content: Option<&Content>,
+) -> Result<Restoration, String> {
+    // The snapshot's own path is not trusted: any host that has had the volume could have written it.
+    let folder = view.protection(name).and_then(|policy| policy.folder.clone());
+    if snapshot.is_hollow() {
+        return Err(format!("snapshot {} holds nothing; choose another", snapshot.short_id()));
+    }
+    if let Some(path) = snapshot.details.folder.as_ref().filter(|_| folder.is_none()) {
+        return Err(format!(
+            "it is the folder {path} of a host, which no service of this swarm mounts. Deploy its stack first, or \
+             restore it with --as"
+        ));
+    }
+    let is_own_dump = snapshot.details.labels.get(CONSISTENCY_LABEL).is_some_and(|value| value == DUMP);
+    let loader = snapshot.is_dump().then(|| loader(view, name, command, content, is_own_dump)).transpose().map_err(|reason| {
+        format!(
+            "its backup is the output of a hook, and {reason}. `skep backup restore {name} --as {name}-dump` puts that \
+             file into a new volume"
+        )
+    })?;
+    Ok(Restoration { folder, loader: loader.map(Box::new), ..Restoration::new(name, snapshot.clone()) })
+}
+
+/// The reason why a dump of the volume would not come back by itself.
+pub fn why_not_loadable(view: &View, name: &str) -> Option<String> {
+    loader(view, name, "", None, false).err()
+}
+
+fn loader(
+    view: &View,
+    name: &str,
+    command: &str,
+    content: Option<&Content>,
+    is_own_dump: bool,
+) -> Result<Loader, String> {
+    let mut writers = Vec::new();
+    for live in view.services() {
+        let of_revision = content.and_then(|content| content.services.get(&live.spec.name)).map(|entry| &entry.spec);
+        for mount in written_mounts(view, live).into_iter().filter(|mount| mount.name == name) {
+            let policy = Policy::of_mount(&live.spec, &mount).unwrap_or_default();
+            let earlier = of_revision.map(|spec| written_mounts(view, &Service::new(live.id.clone(), spec.clone())));
+            let mount = earlier.into_iter().flatten().find(|mount| mount.name == name).unwrap_or(mount);
+            writers.push((of_revision.unwrap_or(&live.spec), mount.target, policy));
+        }
+    }
+    let writer = writers.into_iter().max_by_key(|(spec, _, policy)| {
+        (policy.load.is_some(), policy.hook.is_some(), is_own_dump && Database::of(&spec.task.container).is_some())
+    });
+    let (spec, mount_point, policy) = writer.ok_or("no service writes to the volume: deploy its database first")?;
+    let database = Database::of(&spec.task.container);
+    let command = match database.filter(|_| command.is_empty() && (is_own_dump || policy.is_dump)) {
+        Some(database) => database.load_command(),
+        None => {
+            let load = match command {
+                "" => policy.load.ok_or(format!("no command loads it: set the label {LOAD_LABEL}, or give --load"))?,
+                given => policy::hook(given).map_err(|invalid| format!("--load {invalid}"))?,
+            };
+            database.map(|database| database.after_own_load(&load)).unwrap_or(load)
+        }
+    };
+    let mount = spec.task.container.mounts.iter().find(|mount| mount.target == mount_point && spec.workload.is_none());
+    let mount = mount.ok_or("only a service's main container can load a dump, not a sidecar or a pod")?;
+    let subpath = mount.volume.as_ref().map(|volume| volume.subpath.clone()).unwrap_or_default();
+    Ok(Loader { task: isolated(&spec.task, &mount_point), load: Load { mount_point, subpath, command } })
+}
+
+/// The main container without its networks, its labels and its way to change any data.
+pub(crate) fn isolated(task: &TaskSpec, mount_point: &str) -> TaskSpec {
+    let mut container = task.container.clone();
+    container.labels.clear();
+    // A health check may need the tables.
+    container.healthcheck = Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
+    let extras = container.extras.get_or_insert_default();
+    extras.no_network = true;
+    extras.container_name.clear();
+    extras.mac_address.clear();
+    container.shipped.retain(|files| files.target != mount_point);
+    for files in container.shipped.iter_mut().filter(|files| files.is_seed) {
+        files.is_seed = false;
+        container.mounts.retain(|mount| mount.target != files.target);
+    }
+    for mount in container.mounts.iter_mut().filter(|mount| !mount.read_only) {
+        if mount.kind == MountKind::Volume || mount.target == mount_point {
+            *mount = Mount { kind: MountKind::Volume, target: mount.target.clone(), ..Mount::default() };
+        }
+        mount.read_only = mount.kind == MountKind::Bind;
+    }
+    let mut resources = task.resources.clone();
+    resources.iter_mut().for_each(|resources| resources.reservations = None);
+    let restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
+    TaskSpec { container, resources, restart: Some(restart), ..TaskSpec::default() }
+}

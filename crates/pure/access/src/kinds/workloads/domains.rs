@@ -1,0 +1,65 @@
+//! Refuses a route that would take requests from another stack. A clash that exists already may stay.
+
+use skep_model::STACK_LABEL;
+use skep_model::deploys::stack::Stack;
+use skep_model::monitoring::verdict::{SHARE_LABEL, TAKE_LABEL};
+use skep_model::routing::proxy::ProxySettings;
+use skep_model::services::service::ServiceSpec;
+use skep_routes::claims::Claims;
+use skep_routes::selection::may_have_routes;
+use skep_routes::settings::Settings;
+use skep_store::View;
+
+use crate::denied::{Denied, Result};
+
+pub(crate) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
+    if !may_have_routes(spec) || spec.mode.is_job() {
+        return Ok(());
+    }
+    let settings = Settings::parse(&view.only::<ProxySettings>().0, &skep_routes::Files::new());
+    let wanted = Claims::of(spec, &settings);
+    let live = view.service_named(&spec.name).map(|service| &service.spec);
+    let coming = view.all::<Stack>().filter_map(|stack| view.coming_revision(stack.name));
+    let coming = coming.flat_map(|revision| revision.content.services.values().map(|entry| &entry.spec));
+    for other in view.services().map(|service| &service.spec).chain(coming) {
+        if other.name == spec.name
+            || other.labels.get(STACK_LABEL) == spec.labels.get(STACK_LABEL)
+            || !wanted.may_clash_with(other)
+        {
+            continue;
+        }
+        let held = Claims::of(other, &settings);
+        let refusal = |spec: &ServiceSpec| refusal(spec, &Claims::of(spec, &settings), other, &held);
+        if let Some(text) = refusal(spec)
+            && live.and_then(refusal).as_ref() != Some(&text)
+        {
+            return Err(Denied::BadRequest(text));
+        }
+    }
+    Ok(())
+}
+
+fn refusal(spec: &ServiceSpec, wanted: &Claims, other: &ServiceSpec, held: &Claims) -> Option<String> {
+    use skep_routes::claims::{names, owner};
+
+    let clash = wanted.clash(held)?;
+    let (name, holder) = (&other.name, owner(other));
+    if names(spec, SHARE_LABEL, other) || names(other, SHARE_LABEL, spec) {
+        return None;
+    }
+    match (names(spec, TAKE_LABEL, other), names(other, TAKE_LABEL, spec)) {
+        (true, true) => Some(format!("{name} has taken {clash}: remove its label {TAKE_LABEL} first")),
+        (true, false) if wanted.covers(held) => None,
+        (false, true) if held.covers(wanted) => None,
+        (true, false) => {
+            Some(format!("{name} has further domains, and only all can be taken: remove {clash} from it first"))
+        }
+        (false, _) if wanted.covers(held) => Some(format!(
+            "{clash} belongs to the service {name}. Choose another, or take it with the label {TAKE_LABEL}={holder}"
+        )),
+        (false, _) => Some(format!(
+            "{clash} belongs to the service {name}. Choose another, or add the label {SHARE_LABEL}={holder} if both \
+             are meant to have it"
+        )),
+    }
+}

@@ -1,0 +1,10 @@
+//! Containers and what they are made from: their configuration, image references, registry logins, secrets and shipped
+//! files.
+
+pub mod container;
+pub mod priority;
+pub mod reference;
+pub mod registry_login;
+pub mod secret;
+pub mod shipped;
+pub mod user_namespace;

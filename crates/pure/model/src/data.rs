@@ -1,0 +1,8 @@
+//! The data of services: volumes with their homes and copies, backups, and snapshots.
+
+pub mod backup;
+pub(crate) mod job_state;
+pub mod seed;
+pub(crate) mod snapshot;
+pub mod volume;
+pub mod volume_owner;

@@ -1,0 +1,70 @@
+//! Backups of volumes and of the swarm's state (ADR 0029, 0030).
+//!
+//! [`BackupTarget`] says where they go, and a [`Policy`] when and how. A [`BackupRun`] is one backup, restore or
+//! upkeep, which hosts carry out by their [`RunOrder`]s and report as [`JobState`]s. [`BackupHistory`] has the results.
+
+mod commands;
+mod dump;
+mod history;
+mod key;
+mod lineage;
+mod order;
+pub mod policy;
+mod protection;
+mod recovery;
+mod release;
+mod retention;
+mod run;
+mod slot;
+mod target;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::commands::{BackupCommand, BackupCommands};
+pub use self::dump::{DumpMeter, hook_words};
+pub use self::history::{BackupFailure, BackupHistory, Trial};
+pub use self::key::{Credential, RecoveryKey};
+pub use self::lineage::{Lineage, dependable};
+pub use self::order::{JobOrder, RunOrder};
+pub use self::policy::{Method, Policy};
+pub use self::protection::{Off, Protection};
+pub use self::recovery::{Recovery, RecoveryStep, StepState};
+pub use self::release::ReleaseBackup;
+pub use self::retention::Retention;
+pub use self::run::{
+    BackupRun, Job, LOADER_LABEL, Load, Loader, MAX_VOLUMES_PER_RUN, Part, Restoration, RunStatus, Stage, Work,
+};
+pub use self::slot::TargetSlot;
+pub use self::target::{S3Target, SftpTarget, Target, check_word};
+pub use crate::data::job_state::{JobProgress, JobResult, JobState};
+pub use crate::data::snapshot::{Consistency, Details, SavedImage, Snapshot};
+use crate::schedule::Schedule;
+
+/// Name of the repository and of the history of the swarm's own state. No volume's name begins with `_`.
+pub const SWARM_STATE: &str = "_swarm";
+/// Name of the repository of the images that only the nodes have. Each snapshot is one image.
+pub const IMAGES: &str = "_images";
+/// Beginning of the names under which the restored and the replaced files of a host's folder wait.
+pub const ASIDE_PREFIX: &str = ".skep-aside-";
+/// Name of the file in a snapshot of [`SWARM_STATE`]. It is sealed with the repository's password as its passphrase.
+pub const SWARM_STATE_FILE: &str = "swarm.backup";
+
+/// A place of the swarm's backups. [`TargetSlot`] names the resource. The first one's schedule and retention count.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupTarget {
+    pub target: Target,
+    pub key: RecoveryKey,
+    /// Schedule of the swarm's state, and of the volumes whose labels have none.
+    pub schedule: Option<Schedule>,
+    /// Retention of the swarm's state, and of the volumes whose labels have none.
+    pub retention: Retention,
+}
+
+/// Names a repository's content in a sentence.
+pub fn subject(name: &str) -> &str {
+    match name {
+        SWARM_STATE => "the swarm's state",
+        IMAGES => "the images",
+        volume => volume,
+    }
+}

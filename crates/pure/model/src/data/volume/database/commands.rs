@@ -1,0 +1,109 @@
+//! Builds the shell commands that dump, load and check a known database, from its entry in the table of servers.
+
+use super::servers::{SERVERS, Server};
+use super::{any_server, command_line, folder_of, words};
+use crate::path::clean;
+use crate::services::storage::is_within;
+use crate::services::task::ContainerSpec;
+
+const LOAD: &str = "load && after_load";
+
+/// A container that runs a known server.
+#[derive(Clone, Copy)]
+pub struct Database<'a> {
+    pub(super) server: &'static Server,
+    pub(super) container: &'a ContainerSpec,
+}
+
+impl<'a> Database<'a> {
+    pub fn of(container: &'a ContainerSpec) -> Option<Self> {
+        Some(Self { server: any_server(container)?, container })
+    }
+
+    /// Also takes an image of another name for the server whose usual folder it writes to.
+    pub fn guessed(container: &'a ContainerSpec) -> Option<Self> {
+        let has_folder = |server: &&Server| {
+            let parent = server.folder.trim_end_matches("/data");
+            let mut written = container.mounts.iter().filter(|mount| !mount.read_only);
+            !server.may_be_cache && written.any(|mount| is_within(&clean(&mount.target), parent))
+        };
+        Some(Self { server: any_server(container).or_else(|| SERVERS.iter().find(has_folder))?, container })
+    }
+
+    pub fn name(self) -> &'static str {
+        self.server.name
+    }
+
+    pub fn usual_port(self) -> u16 {
+        self.server.port
+    }
+
+    /// Returns the index of the innermost mount that has the server's files.
+    pub fn data_mount(self) -> Option<usize> {
+        let folder = folder_of(self.server, self.container);
+        let mounts = self.container.mounts.iter().enumerate();
+        let around = mounts.filter(|(_, mount)| !mount.read_only && is_within(&folder, &clean(&mount.target)));
+        Some(around.max_by_key(|(_, mount)| mount.target.len())?.0)
+    }
+
+    /// Succeeds if the server accepts clients.
+    pub fn ready_command(self) -> String {
+        self.command("is_ready")
+    }
+
+    pub fn dump_command(self) -> String {
+        self.command("dump")
+    }
+
+    /// Loads the output of [`Self::dump_command`] into a new server.
+    pub fn load_command(self) -> String {
+        self.command(LOAD)
+    }
+
+    /// Whether this is the [`Self::load_command`] of any container.
+    pub fn is_load_command(command: &str) -> bool {
+        command.ends_with(LOAD)
+    }
+
+    /// Extends a user's own command that loads a dump, so that the image starts on the result.
+    pub fn after_own_load(self, load: &str) -> String {
+        // The user's dump may be of anything, and a new password is no business of a restore.
+        if self.is_bound_to_major() || self.server.may_be_cache {
+            return load.to_owned();
+        }
+        format!("(\n{load}\n) || exit\n{}", self.command("after_load"))
+    }
+
+    /// The variables whose passwords [`Self::start_command`] can set in the data.
+    pub fn password_variables(self) -> &'static [&'static str] {
+        let line = command_line(self.container);
+        let mut options = words(&line).map(|word| word.split('=').next().unwrap_or(word));
+        let is_prevented = options.any(|option| self.server.options_against_passwords.contains(&option));
+        if is_prevented { &[] } else { self.server.passwords }
+    }
+
+    /// Whether a new password in its variables is the server's after the next start.
+    pub fn follows_passwords(self) -> bool {
+        self.password_variables() == self.server.passwords
+    }
+
+    /// Gives the accounts in the data the passwords of these variables, and runs its arguments.
+    pub fn start_command(self, variables: &[&str]) -> String {
+        self.command(&format!("due={}\nbefore_start \"$@\"\nexec \"$@\"", quoted(&variables.join(" "))))
+    }
+
+    fn command(self, calls: &str) -> String {
+        let mut text = format!("folder={}\n", quoted(&folder_of(self.server, self.container)));
+        let mut arguments = self.container.command.iter().chain(&self.container.args);
+        if let Some(password) = arguments.find(|word| *word == "--requirepass").and_then(|_| arguments.next()) {
+            text += &format!("given_password={}\n", quoted(password));
+        }
+        let lines = include_str!("common.sh").lines().chain(self.server.script.lines()).map(str::trim_start);
+        text.extend(lines.filter(|line| !line.is_empty() && !line.starts_with('#')).flat_map(|line| [line, "\n"]));
+        text + calls
+    }
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
