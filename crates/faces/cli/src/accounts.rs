@@ -24,6 +24,9 @@ pub(crate) const ROLE_HELP: &str = "read-only, operator:STACK[,STACK] or admin";
 #[derive(Subcommand)]
 pub enum AccountCommand {
     /// Create an account
+    #[command(after_help = "Examples:
+  skep account create ada --role admin
+  skep account create ben --role operator:shop --password-stdin <password.txt")]
     Create {
         name: String,
         #[arg(long, help = ROLE_HELP, add = roles())]
@@ -168,7 +171,12 @@ pub(crate) async fn account(api: &Api, command: AccountCommand) -> anyhow::Resul
         }
         AccountCommand::SignOut { names } => api.remove(SESSIONS, &names).await?,
         AccountCommand::Rm { names, keep_tokens } => {
-            api.remove_with(ACCOUNTS, &names, &format!("?effect=1&keepTokens={keep_tokens}")).await?
+            api.remove_with(ACCOUNTS, &names, &format!("?effect=1&keepTokens={keep_tokens}")).await?;
+            if api.get::<Vec<Account>>(ACCOUNTS).await.is_ok_and(|left| left.is_empty())
+                && dashboard_url(api).await.is_err()
+            {
+                eprintln!("That was the last account, so the dashboard is off, and tokens no longer work over HTTPS.");
+            }
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ pub(crate) fn rewrite(arguments: &mut Vec<OsString>) {
     let word = |position: usize| arguments.get(position).and_then(|word| word.to_str()).unwrap_or_default();
     let is_name = |word: &str| !word.is_empty() && !word.starts_with('-');
     let (replaced, meant) = match (word(1), word(2)) {
-        (verb @ ("ls" | "plan"), _) => (1, vec!["stack", verb]),
+        (verb @ ("ls" | "plan" | "history"), _) => (1, vec!["stack", verb]),
         ("service", "scale") => (2, vec!["scale"]),
         ("stack", verb @ ("stop" | "start" | "restart" | "pull" | "down")) if is_name(word(3)) => {
             (2, vec![verb, "--stack"])

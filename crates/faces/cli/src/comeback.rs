@@ -60,7 +60,8 @@ impl Comeback {
         is_there: bool,
     ) -> anyhow::Result<()> {
         let (name, health) = (&row.name, &row.health);
-        let is_starting = row.start == StartProof::Pending && health.state != HealthState::Updating;
+        let has_other_work = matches!(health.state, HealthState::Updating | HealthState::Stopping);
+        let is_starting = row.start == StartProof::Pending && !has_other_work;
         let (tone, state) = if is_starting { (Tone::Busy, "starting") } else { (health.tone, health.state.as_str()) };
         // A start that takes so long that visitors notice says what it waits for.
         let cause = row.finding.as_ref().filter(|_| is_starting && health.tone == Tone::Bad);

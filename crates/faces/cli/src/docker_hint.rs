@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 /// Commands of the docker CLI that skep lacks.
-const COMMANDS: &str = "attach build builder buildx commit container create diff events export history image images \
+const COMMANDS: &str = "attach build builder buildx commit container create diff events export image images \
                         import info inspect kill load pause plugin port push rename rm rmi save search stats system \
                         tag unpause update wait";
 
@@ -51,6 +51,11 @@ pub(crate) fn hint(arguments: &[OsString]) -> Option<String> {
     let first = arguments.get(1)?.to_str()?;
     if let Some(verb) = arguments.get(2).filter(|verb| first == "stack" && (*verb == "run" || *verb == "exec")) {
         return Some(format!("run `skep {0}` in the project's folder, or `skep {0} -p STACK`", verb.display()));
+    }
+    if first == "stats" {
+        return Some(
+            "`skep top` shows what the tasks of all nodes use, and `skep status` what the nodes use".to_owned(),
+        );
     }
     let command = match in_group(arguments) {
         Some((group, verb)) => format!("{group} {verb}"),

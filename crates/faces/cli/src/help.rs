@@ -20,7 +20,7 @@ const ALL: &Groups = &[
     ("Get a swarm", "setup login context takeover lab"),
     (
         "Run the project in this folder",
-        "deploy rollback ps logs exec run env restart stop start port-forward cp pull down preview new",
+        "deploy rollback ps logs exec run env restart stop start port-forward scale cp pull down preview new",
     ),
     ("See what is wrong", "status explain timeline alert doctor top dashboard"),
     ("Look after the servers", "backup node upgrade version swarm"),

@@ -125,8 +125,9 @@ pub enum Command {
   skep rollback --with-data     the databases go back, too
   skep rollback -p shop         outside the project's folder")]
     Rollback(Box<WithDaemon<stack::RollbackFlags>>),
-    /// Set the number of a service's replicas, as `docker service scale` does
-    #[command(hide = true)]
+    /// Set the number of a service's replicas
+    #[command(after_help = "Examples:
+  skep scale web=3 worker=2")]
     Scale(service::Scale),
     #[command(flatten)]
     Verb(Box<stack::Verb>),
@@ -155,6 +156,9 @@ pub enum Command {
     /// A stack is a deployed Compose project. Each deploy that changes it makes a revision.
     Stack(Box<Group<stack::StackCommand>>),
     /// List, set and remove secrets
+    #[command(after_help = "Examples:
+  skep secret ls
+  skep secret set shop_api_key ./key.txt    the tasks that use it restart")]
     Secret(Group<blob::BlobCommand>),
     /// List, set and remove configs
     Config(Group<blob::BlobCommand>),
@@ -187,6 +191,9 @@ pub enum Command {
   skep token rm ci")]
     Token(Group<accounts::TokenCommand>),
     /// Manage the swarm's settings: where alerts go, the dashboard, single sign-on and the proxy
+    #[command(after_help = "Examples:
+  skep settings ls
+  skep settings set alerts.ntfy=https://ntfy.example.com/swarm")]
     Settings(Group<settings::SettingsCommand>),
     /// Print a configuration for kubectl, Helm and k9s, with a new token
     #[command(after_help = kubeconfig::EXAMPLES)]
@@ -249,6 +256,10 @@ pub enum Command {
     /// List and run scheduled services, and read the output of their runs
     ///
     /// A label gives a service a schedule: skep.cron="30 2 * * *".
+    #[command(after_help = "Examples:
+  skep schedule ls
+  skep schedule run report     now, and wait for its end
+  skep schedule logs report    the output of its last run")]
     Schedule(Group<schedule::ScheduleCommand>),
     /// See what the swarm does by itself: schedules, autoscaling, placement, image updates and canaries
     Automation(Group<automation::AutomationCommand>),
@@ -260,6 +271,11 @@ pub enum Command {
     /// List, move, copy, import and export the volumes of services, and undo mistakes
     ///
     /// A named local volume has a home: the node that has its data. Its tasks run there, or wait.
+    #[command(after_help = "Examples:
+  skep volume ls
+  skep volume move data node2
+  skep volume export data data.tar
+  skep volume undo data    after a wrong restore or removal")]
     Volume(Group<volume::VolumeCommand>),
     /// Back up and restore volumes, single files or the whole swarm
     #[command(after_help = backup::EXAMPLES)]

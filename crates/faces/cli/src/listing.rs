@@ -1,7 +1,9 @@
 //! `skep node ls`, `service ls`, `secret ls` and `config ls`, for a laptop without the docker CLI.
 
+use serde::Deserialize;
 use serde_json::json;
 use skep_api::node::Node;
+use skep_api::swarm::SwarmInfo;
 use skep_model::monitoring::overview::{BlobRow, NodeRow, Overview, ServiceRow, each};
 
 use crate::api::Api;
@@ -11,6 +13,17 @@ use crate::format::List;
 pub(crate) async fn overview(api: &Api) -> anyhow::Result<Overview> {
     let line = api.lines("/skep/watch?focus=").await?.next_line().await?.unwrap_or_default();
     Ok(serde_json::from_str(line.trim_start_matches("data:"))?)
+}
+
+/// Returns the place in its swarm of the daemon that answers.
+pub(crate) async fn swarm_info(api: &Api) -> anyhow::Result<SwarmInfo> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Info {
+        #[serde(default)]
+        swarm: SwarmInfo,
+    }
+    Ok(api.get::<Info>("/info").await?.swarm)
 }
 
 pub(crate) async fn nodes(api: &Api, list: &List) -> anyhow::Result<()> {

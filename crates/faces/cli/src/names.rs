@@ -2,6 +2,7 @@
 //! folder, then as a full name, then as an id.
 
 use std::collections::BTreeMap;
+use std::sync::Once;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -12,6 +13,7 @@ use skep_model::monitoring::overview::{StackRow, VolumeRow};
 
 use crate::api::{Api, escaped, query};
 use crate::disk::{self, Disk};
+use crate::output::{Line, to_stderr};
 
 /// A shorter word, such as `db`, begins one id in 256.
 const MIN_ID_LETTERS: usize = 4;
@@ -35,7 +37,13 @@ impl Folder {
     fn read(kind: Kind) -> Self {
         let Ok(directory) = disk::working_directory() else { return Self::default() };
         let options = Options { profiles: vec!["*".to_owned()], ..Options::in_folder(&directory) };
-        let Ok(stack) = name_of_project(&options) else { return Self::default() };
+        let stack = match name_of_project(&options) {
+            Ok(stack) => stack,
+            Err(_) => {
+                warn_of_broken_file(&options);
+                return Self::default();
+            }
+        };
         let mut declared = BTreeMap::new();
         if let Ok(project) = skep_compose::load(&Disk::default(), &options) {
             let section = project.root.map(if kind == Kind::Service { "services" } else { "volumes" });
@@ -55,6 +63,16 @@ impl Folder {
             None if !self.stack.is_empty() && existing.contains(&in_stack.as_str()) => in_stack,
             None => typed.to_owned(),
         }
+    }
+}
+
+/// Without the project's name, a short name such as `web` is not found, and the user must learn why.
+fn warn_of_broken_file(options: &Options) {
+    static WARNING: Once = Once::new();
+    if let Err(problem) = skep_compose::project_name(&Disk::default(), options)
+        && problem.at.is_some()
+    {
+        WARNING.call_once(|| to_stderr(&Line::warning(&format!("this folder's project is not used: {problem}"))));
     }
 }
 

@@ -51,6 +51,7 @@ pub(crate) async fn run(api: &Api, command: SettingsCommand) -> anyhow::Result<(
         SettingsCommand::Set { settings } => settings.iter().map(|it| change(it)).collect::<Result<_, _>>()?,
         SettingsCommand::Unset { keys } => keys.into_iter().map(|key| (key, None)).collect(),
     };
+    let done = plain(&format!("Changed {}.", Vec::from_iter(changes.keys().map(String::as_str)).join(", ")));
     let (mut of_swarm, mut of_proxy) = (Changes::new(), Changes::new());
     for (key, value) in changes {
         match key.strip_prefix(OF_PROXY) {
@@ -62,9 +63,11 @@ pub(crate) async fn run(api: &Api, command: SettingsCommand) -> anyhow::Result<(
         // Two requests could end with half of the change.
         ensure!(of_swarm.is_empty(), "nothing was changed: give the settings of the proxy a command of their own");
         proxy::warn(&proxy::update(api, &of_proxy).await?.warnings);
+        eprintln!("{done}");
         return Ok(());
     }
     api.post(SETTINGS, &of_swarm).await?;
+    eprintln!("{done}");
     if of_swarm.keys().any(|key| key.starts_with("dashboard.")) {
         announce_dashboard(api).await;
     }

@@ -1,9 +1,8 @@
 //! `skep swarm …`: commands that `docker swarm` lacks.
 
 use clap::Subcommand;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use skep_api::join_token::{CreateRequest, Created, JoinToken};
-use skep_api::swarm::SwarmInfo;
 
 use crate::api::{Api, decode};
 use crate::complete;
@@ -67,20 +66,9 @@ pub(crate) async fn run(daemon: Daemon, command: SwarmCommand) -> anyhow::Result
     }
 }
 
-/// Returns the place in its swarm of the daemon that answers.
-pub(crate) async fn info(api: &Api) -> anyhow::Result<SwarmInfo> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Info {
-        #[serde(default)]
-        swarm: SwarmInfo,
-    }
-    Ok(api.get::<Info>("/info").await?.swarm)
-}
-
 /// Hosts join at the address at which others reach this manager.
 pub(crate) async fn join_command(api: &Api, token: &str) -> anyhow::Result<String> {
-    let swarm = info(api).await?;
+    let swarm = crate::listing::swarm_info(api).await?;
     let own = swarm.remote_managers.iter().flatten().find(|manager| manager.node_id == swarm.node_id);
     Ok(format!("docker swarm join --token {token} {}", own.map_or("MANAGER:2377", |manager| &manager.addr)))
 }

@@ -185,6 +185,15 @@ impl Notifier {
         if self.alerts.is_some() { self.firing() } else { Alerts::resume(&view.only()).firing().clone() }
     }
 
+    /// Returns the open alerts for people. An alert stays open for the delay after its problem's end, and says so.
+    pub fn shown(&self, present: &Problems) -> Problems {
+        let mut alerts = self.firing();
+        for (_, text) in alerts.iter_mut().filter(|(key, _)| !present.contains_key(*key)) {
+            *text = format!("Just ended: {text}");
+        }
+        alerts
+    }
+
     pub fn firing(&self) -> Problems {
         self.alerts.as_ref().map_or_else(Problems::new, |alerts| alerts.firing().clone())
     }

@@ -1,4 +1,4 @@
-//! Tells the user what is left to do after `skep setup` has removed a dead node: recover its volumes, and update DNS
+//! Tells the user what is left to do after the removal of a dead node: recover its volumes, and update DNS
 //! records.
 
 use std::collections::BTreeSet;
@@ -15,8 +15,15 @@ pub fn volume_steps(volumes: &[VolumeRow], node_id: &str) -> Vec<String> {
         let has_backup = backups.any(|backup| backup.last_good.is_some());
         let step = match standby {
             _ if volume.users.is_empty() => format!("no service uses it: `skep volume forget {name}`"),
-            Some(standby) => format!("`skep volume promote {name}` takes its standby from {}", standby.moment),
-            None if has_backup => format!("`skep backup restore {name}` takes its last backup"),
+            Some(standby) => {
+                format!("`skep volume promote {name}` takes its standby from {}, without later writes", standby.moment)
+            }
+            // Such a copy may be newer than the backup.
+            None if volume.copies.iter().any(|copy| copy.is_set_aside() && copy.node_id != node_id) => format!(
+                "`skep volume history {name}` lists its copies and backups, and `skep volume undo {name} ID` takes \
+                 one, without later writes"
+            ),
+            None if has_backup => format!("`skep backup restore {name}` takes its last backup, without later writes"),
             None => format!(
                 "it has NO backup: `skep volume history {name}` lists other copies, and `skep volume forget {name}` \
                  starts it empty"
@@ -37,7 +44,7 @@ pub fn dns_step<'a>(urls: impl Iterator<Item = &'a String>, hostname: &str) -> O
 
 #[cfg(test)]
 mod tests {
-    use skep_model::monitoring::overview::{BackupRow, StandbyRow};
+    use skep_model::monitoring::overview::{BackupRow, CopyRow, CopyState, StandbyRow};
 
     use super::*;
 
@@ -46,9 +53,11 @@ mod tests {
         let used = VolumeRow { home_id: "dead".into(), users: vec![Default::default()], ..VolumeRow::default() };
         let backup = Some(BackupRow { last_good: Some(Default::default()), ..BackupRow::default() });
         let standby = Some(StandbyRow { usable: true, ..StandbyRow::default() });
+        let copies = vec![CopyRow { state: CopyState::SetAside, ..CopyRow::default() }];
         for (volume, command) in [
             (VolumeRow { users: Vec::new(), backup: backup.clone(), ..used.clone() }, "no service uses it"),
             (VolumeRow { standby, backup: backup.clone(), ..used.clone() }, "volume promote"),
+            (VolumeRow { copies, backup: backup.clone(), ..used.clone() }, "volume undo"),
             (VolumeRow { backup, ..used.clone() }, "backup restore"),
             (used.clone(), "NO backup"),
         ] {

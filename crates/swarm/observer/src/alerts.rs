@@ -126,7 +126,8 @@ async fn step(observer: &Observer, notifier: &mut Notifier, outbox: &mut Outbox)
     let before = notifier.firing_at_start(&view);
     let notices = notifier.step(&view, &present, leads, now());
     let firing = notifier.firing();
-    observer.alerts.send_if_modified(|shown| std::mem::replace(shown, firing.clone()) != firing);
+    let shown = notifier.shown(&present);
+    observer.alerts.send_if_modified(|earlier| std::mem::replace(earlier, shown.clone()) != shown);
     let mut entries = skep_monitor::timeline::entries::of_alerts(&view, now(), &before, &firing);
     entries.retain(|entry| leads || entry.id == skep_monitor::alerts::NO_LEADER);
     // The error is logged, and a full disk must not stop the alert about it.

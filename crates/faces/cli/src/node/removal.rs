@@ -27,7 +27,7 @@ impl Removal {
         let node = inspect(api, &self.node).await?;
         let name = &node.description.hostname;
         ensure!(
-            crate::swarm::info(api).await?.node_id != node.id,
+            crate::listing::swarm_info(api).await?.node_id != node.id,
             "skep reaches the swarm through {name}: first run `skep login ssh://USER@HOST` for another manager"
         );
         let is_empty = async || {

@@ -39,6 +39,9 @@ Examples:
   skep deploy -f compose.yaml -f prod.yaml -p shop       merged files, as the stack shop
   skep deploy -p shop --git https://git.example.com/shop.git#main --watch
 
+Two labels give a service a domain with HTTPS:
+  labels: {skep.http: 'https://shop.example.com', skep.http.port: 8080}
+
 Exit codes:
   0  deployed, or unchanged and healthy
   1  refused; nothing has changed

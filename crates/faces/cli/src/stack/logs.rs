@@ -23,7 +23,7 @@ pub struct LogFlags {
     /// Go on printing new lines
     #[arg(short, long)]
     follow: bool,
-    /// Number of last lines of each present task [default: the newest 10,000 of all tasks, also of removed ones]
+    /// Number of last lines of each task that `skep ps --all` lists [default: the newest 10,000 lines of all]
     #[arg(short = 'n', long, value_name = "LINES", value_parser = tail)]
     tail: Option<String>,
     /// Earliest time, such as 10m, 3d, 2026-01-02 or "2026-01-02 13:23"

@@ -122,7 +122,6 @@ fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
         return Some(reason);
     }
     if view.is_node_lost(home) {
-        let (home, state) = (view.node_name(home), if view.node(home).is_some() { "is down" } else { "was removed" });
         let other_way = match (twins(view, &Record::of(volume)).first(), &volume.status.standby) {
             (Some(twin), _) => format!(
                 "take the copy on {}, which may be an older clone, with `skep volume promote {name} {twin}`",
@@ -131,9 +130,14 @@ fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
             (None, Some(standby)) => {
                 format!("take the standby on {} with `skep volume promote {name}`", view.node_name(&standby.node))
             }
-            (None, None) => format!("see `skep volume inspect {name}` for other copies"),
+            (None, None) => format!("see `skep volume history {name}` for copies and backups"),
         };
-        return Some(format!("the volume {name} is on {home}, which {state}; bring that host back, or {other_way}"));
+        return Some(match view.node(home).map(|node| &node.description.hostname) {
+            Some(host) => {
+                format!("the volume {name} is on {host}, which is down; bring that host back, or {other_way}")
+            }
+            None => format!("the volume {name} is on a node which was removed; {other_way}, or join that host again"),
+        });
     }
     let moving = volume.status.moving.as_ref().filter(|moving| moving.is_finishing())?;
     Some(format!("the rest of the volume {name} is being moved to {}", view.node_name(&moving.to)))

@@ -119,3 +119,12 @@ fn a_consequence_is_sent_only_if_it_outlasts_its_cause() {
     assert_eq!(manager.run(10..20, &[FAILED, OVERDUE], true), [""; 0]);
     assert_eq!(manager.run(20..400, &[OVERDUE], true), [format!("21-{FAILED}"), format!("321+{OVERDUE}")]);
 }
+
+#[test]
+fn an_alert_whose_problem_has_ended_says_so_until_it_is_resolved() {
+    let mut manager = Manager::new();
+    manager.run(0..5, &["a"], true);
+    assert_eq!(manager.notifier.shown(&[("a".into(), String::new())].into())["a"], "");
+    manager.run(5..6, &[], true);
+    assert_eq!(manager.notifier.shown(&Problems::new())["a"], "Just ended: ");
+}

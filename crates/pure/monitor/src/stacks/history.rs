@@ -26,7 +26,7 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
             Origin::ImageUpdate { image } => ("image update", skep_model::containers::reference::shortened(image), ""),
             Origin::Rotation { name } => ("rotation", format!("new value of {name}"), ""),
             Origin::Variables { names } => ("variables", format!("change of {}", names.join(", ")), ""),
-            Origin::Found => ("found", "the services as they were found".to_owned(), ""),
+            Origin::Found => ("found", "changes outside a deploy, such as scaling".to_owned(), ""),
         };
         let outcome = match kept.origin {
             Origin::Found => {

@@ -1,7 +1,7 @@
 //! Reads a container's sockets from outside, to find out whether it listens yet and whether it still has clients.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use skep_net::Listeners;
@@ -76,9 +76,9 @@ pub(crate) fn has_open_port(pid: i32) -> bool {
 }
 
 fn has_listener(tables: &str, is_wanted: impl Fn(u16) -> bool) -> bool {
-    const LOCALHOST: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-    parse_table(tables)
-        .any(|row| row.state == TCP_LISTEN && !LOCALHOST.contains(&row.local.ip()) && is_wanted(row.local.port()))
+    parse_table(tables).any(|row| {
+        row.state == TCP_LISTEN && !row.local.ip().to_canonical().is_loopback() && is_wanted(row.local.port())
+    })
 }
 
 /// States of open connections: established, in the handshake, or with data or a FIN of this side that is unsent or

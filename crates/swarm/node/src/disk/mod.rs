@@ -1,8 +1,8 @@
 //! Disk space management: frees space before this host's disk fills up, and reports to the leader if the disk is nearly
 //! full anyway.
 //!
-//! `model::nodes::disk` has the thresholds, and the image store chooses which images go. This module measures the disk (`pace`
-//! says when), finds out which images are needed (`demand`), and removes the others (`clean`).
+//! `model::nodes::disk` has the thresholds, and the image store chooses which images go. This module measures the disk
+//! (`pace` says when), finds out which images are needed (`demand`), and removes the others (`clean`).
 
 mod clean;
 mod demand;
