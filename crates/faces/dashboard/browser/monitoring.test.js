@@ -140,6 +140,6 @@ test("a link from a message opens its page after signing in, and a reader cannot
   await signIn("bob");
   await sees("blog", "h1");
   await open("Alerts");
-  await sees("The silence ends in", "td");
+  await sees("The silence ends", "td");
   assert.equal(await page.getByRole("button", { name: /^(Silence|End) / }).count(), 0);
 });

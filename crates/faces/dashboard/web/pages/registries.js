@@ -43,7 +43,7 @@ export function Registries() {
   const none = empty(
     "KeyRound",
     "There are no logins.",
-    "With one, every deploy can use the private images of its registry.",
+    "With a login, every deploy can use the private images of that registry.",
   );
   return [heading("Registries", isOperator() && addition()), table("logins", { ...logins, none }, COLUMNS, removal)];
 }

@@ -79,8 +79,8 @@ export const taskTable = (rows) =>
       ...COLUMNS,
       ["CPU", (it) => used("Cpu", it), (it) => percent(used("Cpu", it))],
       sizeColumn("Memory", (it) => used("Memory", it)),
-      pairColumn("Net in/out per s", "Received", "Sent"),
-      pairColumn("Disk r/w per s", "Read", "Written"),
+      pairColumn("Network in/out, per\u00a0second", "Received", "Sent"),
+      pairColumn("Disk read/write, per\u00a0second", "Read", "Written"),
     ],
     (it) =>
       it.State === "running" &&

@@ -36,8 +36,19 @@ const describeFailure = (failed) =>
   ];
 
 /** @param {BackupRow} backup */
-export const backupState = ({ Failing, Summary, Schedule, NextDue, LastGood, Failure, TriedAt, UpkeepFailure }) => [
-  html`<p class=${Failing ? "note bad" : ""}>${prose(Summary)}</p>`,
+export const backupState = ({
+  State,
+  Failing,
+  Summary,
+  Schedule,
+  NextDue,
+  LastGood,
+  Failure,
+  TriedAt,
+  UpkeepFailure,
+}) => [
+  // The summary of a good backup only repeats its time, which the facts have.
+  State !== "ok" && html`<p class=${Failing ? "note bad" : ""}>${prose(Summary)}</p>`,
   facts({
     Schedule: Schedule || "none",
     "Next backup": when(NextDue),
@@ -203,6 +214,6 @@ export function Runs({ volume, trigger }) {
     ["Kind", (job) => job.Kind],
     ["Volume", (job) => (job.Volume === SWARM_STATE ? "the swarm's state" : job.Volume)],
     ["State", (job) => job.State, (job) => badge(job.State, job.State === "done" ? "complete" : job.State)],
-    ["Progress", (job) => job.Progress],
+    ["Progress", (job) => job.Progress, (job) => prose(job.Progress)],
   ]);
 }

@@ -32,5 +32,8 @@ export function pageActions(actions, destructive) {
       <summary class="button">More${icon("ChevronDown")}</summary>
       <div class="card" onClick=${close}>${others}${last.length > 0 && html`<div class="destructive">${last}</div>`}</div>
     </details>`;
-  return [main && html`<span class="main-action">${main}</span>`, others.length + last.length > 0 && menu];
+  return html`
+    <div class="row page-actions">
+      ${main && html`<span class="main-action">${main}</span>`}${others.length + last.length > 0 && menu}
+    </div>`;
 }

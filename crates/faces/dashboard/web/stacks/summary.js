@@ -64,9 +64,10 @@ function LastEdit({ stack: { Name, Revision, DeployedAt } }) {
   const { data, error } = useGet(url`/skep/timeline?subject=${Name}&kind=deploy,service&limit=1`, swarm.Index);
   if (!data) return unknown("Last change", error);
   const [last] = data;
-  const answer = Revision > 0 ? `Edited after revision ${Revision}` : "Changed";
-  if (last) return card("Last change", "", answer, when(last.Time), prose(last.Text));
-  return card("Last change", "", answer, DeployedAt && ["Deployed ", when(DeployedAt)]);
+  const time = when(last?.Time ?? DeployedAt) || "Not known";
+  const text = last && prose(last.Text);
+  if (Revision > 0) return card("Last change", "", `Edited after revision ${Revision}`, last && time, text);
+  return card("Last change", "", time, text);
 }
 
 /** @param {{ stack: StackRow, detail?: StackDetail }} props */
