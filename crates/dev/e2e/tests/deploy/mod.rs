@@ -7,6 +7,7 @@ mod failures;
 mod files;
 pub(crate) mod git;
 mod git_builds;
+mod habits;
 mod images;
 mod old_tasks;
 mod previews;
