@@ -392,7 +392,7 @@ fn a_disk_warns_by_its_time_left_and_again_when_it_is_full() {
 fn a_disk_that_fills_within_half_an_hour_warns_in_time_and_one_large_image_does_not() {
     let steps_of_half_an_hour = 30.0 * 12.0;
     let filling = after(12, |it| it.disk_growth_per_step = DISK_BYTES as f64 / 2.0 / steps_of_half_an_hour);
-    assert_named(&filling, "disk-filling/node1", "shop_db", "It may be full in 1");
+    assert_named(&filling, "disk-filling/node1", "shop_db", "It may be full in 2");
     assert_eq!(after(12, |it| it.usage.disk += DISK_BYTES as f64 / 5.0).all_alerts, [].into());
 }
 

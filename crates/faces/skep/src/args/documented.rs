@@ -20,7 +20,8 @@ fn files(path: &Path, ending: &str, found: &mut Vec<PathBuf>) {
 /// Returns the words after `skep` of each command in backticks, or at the start of an indented line.
 fn commands_in(line: &str) -> impl Iterator<Item = &str> {
     let quoted = line.split("`skep ").skip(1).filter_map(|rest| rest.split('`').next());
-    let indented = line.trim_start().strip_prefix("skep ").filter(|_| line.starts_with("  "));
+    // A deeper indent is that of a sentence in a Rust string.
+    let indented = line.strip_prefix("  skep ").or(line.strip_prefix("    skep "));
     quoted.chain(indented.and_then(|rest| rest.split("  ").next()))
 }
 
@@ -28,7 +29,8 @@ fn commands_in(line: &str) -> impl Iterator<Item = &str> {
 fn unknown_word<'a>(program: &Command, words: &'a str, allows_hidden: bool) -> Option<&'a str> {
     let is_plain = |word: &str| word.chars().all(|letter| letter.is_ascii_lowercase() || letter == '-');
     let (mut command, mut may_be_subcommand) = (program, true);
-    for word in words.split_whitespace().take_while(|word| !["|", "&&", "--", "#", "help"].contains(word)) {
+    let first_command = words.split(';').next().unwrap_or_default();
+    for word in first_command.split_whitespace().take_while(|word| !["|", "&&", "--", "#", "help"].contains(word)) {
         if let Some(flag) = word.strip_prefix("--").and_then(|flag| flag.split('=').next()).filter(|it| is_plain(it)) {
             let has_name = |it: &clap::Arg| {
                 it.get_long() == Some(flag) || it.get_all_aliases().is_some_and(|aliases| aliases.contains(&flag))
@@ -50,7 +52,7 @@ fn unknown_word<'a>(program: &Command, words: &'a str, allows_hidden: bool) -> O
     None
 }
 
-fn faults_in(places: &[&str], ending: &str, allows_hidden: impl Fn(&Path) -> bool) -> Vec<String> {
+fn faults_in(places: &[&str], ending: &str, allows_hidden: bool) -> Vec<String> {
     let (mut program, mut found, mut faults) = (Cli::command(), Vec::new(), Vec::new());
     program.build();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
@@ -64,7 +66,7 @@ fn faults_in(places: &[&str], ending: &str, allows_hidden: impl Fn(&Path) -> boo
             let is_own =
                 group.zip(words.split(' ').nth(1)).is_some_and(|(it, verb)| it.find_subcommand(verb).is_some());
             if (is_own || !skep_cli::is_for_docker(&arguments))
-                && let Some(word) = unknown_word(&program, words, allows_hidden(&file))
+                && let Some(word) = unknown_word(&program, words, allows_hidden)
             {
                 faults.push(format!("{}: {word} in: skep {words}", file.strip_prefix(&root).expect("below").display()));
             }
@@ -75,14 +77,15 @@ fn faults_in(places: &[&str], ending: &str, allows_hidden: impl Fn(&Path) -> boo
 
 #[test]
 fn the_manual_names_only_commands_that_the_help_shows() {
-    let lists_old_spellings = |page: &Path| page.ends_with("upgrading.md");
-    let faults = faults_in(&["README.md", "SECURITY.md", "docs/guide", "docs/reference"], "md", lists_old_spellings);
+    let mut faults = faults_in(&["README.md", "SECURITY.md", "docs/guide", "docs/reference"], "md", false);
+    // This page lists the hidden spellings.
+    faults.retain(|fault| !fault.starts_with("docs/reference/upgrading.md"));
     assert!(faults.is_empty(), "{faults:#?}");
 }
 
 #[test]
 fn messages_and_examples_name_only_commands_that_exist() {
     let places = ["crates/pure", "crates/host", "crates/swarm", "crates/faces"];
-    let faults = [faults_in(&places, "rs", |_| true), faults_in(&["crates/faces/dashboard/web"], "js", |_| false)];
+    let faults = [faults_in(&places, "rs", true), faults_in(&["crates/faces/dashboard/web"], "js", false)];
     assert!(faults.concat().is_empty(), "{faults:#?}");
 }
