@@ -4,6 +4,7 @@ mod bare;
 mod kinds;
 mod laptop;
 mod manual;
+mod reader;
 mod setup;
 mod takeover;
 mod upkeep;
