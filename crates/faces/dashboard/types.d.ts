@@ -167,7 +167,7 @@ type SnapshotRow = Record<"Volume" | "ID" | "Moment" | "Host" | "Consistency" | 
 };
 type SnapshotFile = Record<"Path" | "Kind" | "Modified", string> & { Bytes: number };
 type DataRow = Record<
-  "Name" | "Kind" | "Stack" | "Protection" | "Schedule" | "LastBackup" | "TriedAt" | "WouldLose" | "Note",
+  "Name" | "Kind" | "Stack" | "Node" | "Protection" | "Schedule" | "LastBackup" | "TriedAt" | "WouldLose" | "Note",
   string
 >;
 type BackupStatus = { Rehearsal: boolean; Data: DataRow[]; Notes: string[] };

@@ -123,8 +123,8 @@ test("every setting has a plain name, alerts come first, and only a changed sett
   assert.equal(groups[0], "Where alerts go");
   assert(!groups.includes("Other"), "a setting has no name in pages/settings.js");
   const resets = page.locator("li", { has: page.getByRole("button", { name: /^Reset/ }) }).locator("code");
-  // A new swarm sets its encryption itself.
-  assert.deepEqual(await resets.allInnerTexts(), ["alerts.delay", "network.encryption"]);
+  // A new swarm sets its encryption itself, and a reset would switch it off.
+  assert.deepEqual(await resets.allInnerTexts(), ["alerts.delay"]);
   await press("Change “Report successful deploys”");
   await page.getByRole("dialog").getByRole("combobox").selectOption("on");
   await confirm();

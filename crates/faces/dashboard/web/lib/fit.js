@@ -19,20 +19,27 @@ const isFull = (node) => node.UsedMemory >= FULL_MEMORY * node.Memory;
  * @type {(node: Host, cpus: number, memory: number) => number}
  */
 function room(node, cpus, memory) {
-  const freeMemory = node.Memory - Math.max(node.ReservedMemory, node.UsedMemory);
+  const freeMemory = node.Memory - Math.max(node.ReservedMemory, node.UsedMemory || 0);
   return isFull(node) ? 0 : Math.min(times(node.Cpus - node.ReservedCpus, cpus), times(freeMemory, memory));
 }
+
+/** @param {Host[]} nodes */
+const named = (nodes) =>
+  nodes.length > MAX_NAMED_NODES ? count(nodes.length, "node") : LIST.format(nodes.map((node) => node.Name));
+
+/** @param {Host[]} nodes whose memory use is not known */
+const unmeasured = (nodes) =>
+  nodes.length > 0 ? ` The memory use of ${named(nodes)} is not known, so only reservations are counted there.` : "";
 
 /** @param {Host[]} full */
 function leftOut(full) {
   if (full.length === 0) return "";
   if (full.length === 1) return ` ${full[0].Name} has no room, because its memory is used up.`;
-  const names = full.length > MAX_NAMED_NODES ? count(full.length, "node") : LIST.format(full.map((node) => node.Name));
-  return ` ${names} have no room, because their memory is used up.`;
+  return ` ${named(full)} have no room, because their memory is used up.`;
 }
 
 /**
- * @param {Host[]} nodes the nodes that take new tasks
+ * @param {Host[]} nodes the nodes that take new tasks; `UsedMemory` is NaN if a node has no sample
  * @param {number} cpus of one task
  * @param {number} memory of one task, in bytes
  */
@@ -43,7 +50,7 @@ export function fitAnswer(nodes, cpus, memory) {
     .map((node) => ({ name: node.Name, tasks: room(node, cpus, memory) }))
     .filter(({ tasks }) => tasks > 0)
     .sort((a, b) => b.tasks - a.tasks);
-  const note = leftOut(nodes.filter(isFull));
+  const note = leftOut(nodes.filter(isFull)) + unmeasured(nodes.filter((node) => Number.isNaN(node.UsedMemory)));
   if (places.length === 0) return `No. No node has ${LIST.format(needs)} free.${note}`;
   /** @param {typeof places} some */
   const sum = (some) => some.reduce((total, { tasks }) => total + tasks, 0);

@@ -59,16 +59,28 @@ export function relative(time) {
 
 /**
  * Rewrites the errors of a certificate authority in a message. They come as "API error: DETAIL (urn:ietf:…:TYPE)", and
- * the type matters only where the detail is missing.
+ * the type matters only where the detail is missing. Text between backticks, and a message without such a code, stay
+ * as they are.
  * @param {string} text
  */
 export function withoutAcmeCodes(text) {
-  if (!text.includes("urn:ietf")) return text;
-  return text
-    .replace(/API error \(urn:ietf:[\w:]*:(\w+)\)/g, 'the certificate authority reports the error "$1"')
-    .replaceAll("API error:", "the certificate authority reports:")
-    .replace(/ ?(\(urn:ietf[\w:]*\)?|urn:ietf[\w:]*( ::)?)/g, "");
+  const parts = text.split(/(`[^`]+`)/);
+  if (!parts.some((part, at) => at % 2 === 0 && part.includes("urn:ietf:params:acme"))) return text;
+  /** @param {string} words */
+  const rewrite = (words) =>
+    words
+      .replace(/API error \(urn:ietf:params:acme[\w:]*:(\w+)\)/g, 'the certificate authority reports the error "$1"')
+      .replaceAll("API error:", "the certificate authority reports:")
+      .replace(/ ?(\(urn:ietf:params:acme[\w:]*\)?|urn:ietf:params:acme[\w:]*( ::)?)/g, "");
+  return parts.map((part, at) => (at % 2 ? part : rewrite(part))).join("");
 }
+
+/**
+ * An RFC 3339 time in a sentence, with the "at" or "until" before it. A time that is part of a longer word, such as
+ * `dump-2027-01-05T03:00:00Z.sql`, does not match.
+ */
+export const TIME_IN_TEXT =
+  /((?:\bat |\buntil )?(?<!\S)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)(?=[.,;:!?)]*(?:\s|$))/;
 
 /** @param {Uint8Array} data */
 export const base64 = (data) => btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(""));

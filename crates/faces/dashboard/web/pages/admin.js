@@ -5,7 +5,7 @@ import { useGet } from "../lib/load.js";
 import { stacks, swarm } from "../lib/swarm.js";
 import { copyable, empty, heading, loading, prose } from "../parts/basics.js";
 import { action, ask, field } from "../parts/dialog.js";
-import { table, timeColumn } from "../parts/table.js";
+import { table, timeColumn, timeOrNeverColumn } from "../parts/table.js";
 import { NEW_PASSWORD } from "./session.js";
 
 /** @type {Column<Json>[]} */
@@ -76,7 +76,7 @@ export function Tokens() {
       { ...useGet("/skep/tokens", swarm.Index), none },
       [
         ...COLUMNS,
-        timeColumn("Expires", (it) => it.ExpiresAt),
+        timeOrNeverColumn("Expires", (it) => it.ExpiresAt),
         ["Made by", (it) => it.MadeBy],
         timeColumn("Last used", (it) => it.UsedAt),
       ],

@@ -25,7 +25,7 @@ import { action } from "../parts/dialog.js";
 import { pageActions } from "../parts/more.js";
 import { previewedAction } from "../parts/previews.js";
 import { policyAction } from "../parts/protection.js";
-import { sizeColumn, table, timeColumn } from "../parts/table.js";
+import { exactTimeColumn, sizeColumn, table, timeColumn } from "../parts/table.js";
 
 /** @param {{ Bytes: number | null }} object */
 const size = (object) => object.Bytes ?? Number.NaN;
@@ -78,7 +78,11 @@ const COLUMNS = [
   sizeColumn("Size", size),
   ["Used by", (volume) => volume.Users.map((user) => user.Name).join(", "), users],
   ["Other copies", otherNodes, otherCopies],
-  ["Last backup", (volume) => volume.Backup?.LastGood?.Moment ?? "", ({ Backup }) => Backup && lastBackup(Backup)],
+  [
+    "Last backup",
+    (volume) => volume.Backup?.LastGood?.Moment ?? "",
+    ({ Backup }) => (Backup ? lastBackup(Backup) : "never"),
+  ],
   ["Standby", (volume) => volume.Standby?.Node ?? "", ({ Standby }) => Standby && standbyAge(Standby)],
 ];
 
@@ -191,7 +195,7 @@ function statesSection({ Name, EarlierStates }) {
   /** @type {Column<StateRow>[]} */
   const columns = [
     ["Kind", (earlier) => earlier.Kind],
-    timeColumn("Time", (earlier) => earlier.Moment),
+    exactTimeColumn("Time", (earlier) => earlier.Moment),
     ["Place", (earlier) => earlier.Place],
     ["Command to go back", undo, (earlier) => html`<code>${undo(earlier)}</code>`],
   ];

@@ -157,7 +157,7 @@ function Fit() {
   const [[cpus, setCpus], [memory, setMemory]] = [useState("1"), useState("1024")];
   const open = nodes()
     .filter((node) => node.State === "ready" && node.Availability === "active")
-    .map((node) => ({ ...node, UsedMemory: used("Memory", node) || 0 }));
+    .map((node) => ({ ...node, UsedMemory: used("Memory", node) }));
   const number = { type: "number", min: 0, step: "any" };
   return html`
     <section class="card stack">

@@ -146,10 +146,12 @@ function Problems({ cards }) {
     .filter((node) => node.Problem)
     .map((node) => linked("bad", node.Problem, url`#/nodes/${node.id}`));
   const all = faultsFirst([...ofNodes, ...alerts, ...failing], (problem) => problem.tone);
-  const hidden = all.splice(MAX_PROBLEMS).length;
+  const notes = all.map(({ tone, text }) => html`<p class="note ${tone}">${text}</p>`);
+  const more = notes.splice(MAX_PROBLEMS);
   return [
-    all.map(({ tone, text }) => html`<p class="note ${tone}">${text}</p>`),
-    hidden > 0 && html`<p>${link("#/alerts", count(hidden, "more problem"))}</p>`,
+    notes,
+    more.length > 0 &&
+      html`<details><summary>${count(more.length, "more problem")}</summary><div class="stack">${more}</div></details>`,
   ];
 }
 

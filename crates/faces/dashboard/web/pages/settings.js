@@ -63,6 +63,9 @@ const GROUPS = {
   },
 };
 
+/** A new swarm starts with `public`, but the default is `off`. So a reset would switch the encryption off. */
+const WITHOUT_RESET = "network.encryption";
+
 /** The words for the values of a switch. */
 const SWITCH = new Map(Object.entries({ true: "on", false: "off" }));
 
@@ -96,7 +99,7 @@ function settingRow(setting, name) {
       <div><b>${name}</b> <code class="dim">${Key}</code><p class="dim">${Description}</p></div>
       ${isChanged ? html`<b class="value">${shown(Value)}</b>` : html`<span class="value dim">${shown(Value) || "not set"}</span>`}
       <div class="row">
-        ${isChanged && action("Reset", `“${name}”`, effect, set)}
+        ${isChanged && Key !== WITHOUT_RESET && action("Reset", `“${name}”`, effect, set)}
         ${action("Change", `“${name}”`, [valueField(setting), Description], set)}
       </div>
     </li>`;

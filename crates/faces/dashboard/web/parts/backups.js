@@ -8,7 +8,7 @@ import { nodes } from "../lib/swarm.js";
 import { badge, button, facts, failure, progressBar, prose, when } from "./basics.js";
 import { action, ask, field } from "./dialog.js";
 import { sentences } from "./previews.js";
-import { sizeColumn, table, timeColumn } from "./table.js";
+import { exactTimeColumn, sizeColumn, table, timeColumn } from "./table.js";
 
 export const RUNS = "/skep/backup-runs";
 /** Name of the swarm's state among the volumes of a target. */
@@ -169,7 +169,7 @@ export function Snapshots({ query, trigger, second = false }) {
   const columns = [
     ["ID", shortId],
     ["Volume", (snapshot) => snapshot.Volume],
-    timeColumn("Time", (snapshot) => snapshot.Moment),
+    exactTimeColumn("Time", (snapshot) => snapshot.Moment),
     ["Consistency", (snapshot) => snapshot.Consistency],
     sizeColumn("Size", (snapshot) => snapshot.Bytes),
     ["Files", (snapshot) => snapshot.Files],

@@ -1,7 +1,8 @@
 // Small pieces that most pages have.
-import { date, percent, relative, withoutAcmeCodes } from "../lib/format.js";
+import { date, percent, relative, TIME_IN_TEXT, withoutAcmeCodes } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { swarm } from "../lib/swarm.js";
+import { isFault } from "../lib/tones.js";
 import { icon } from "./icons.js";
 
 /** @typedef {import("./icons.js").IconName} IconName */
@@ -29,9 +30,11 @@ export const commas = (items) => items.map((item, at) => [at > 0 && ", ", item])
  * @param {string} time
  */
 export const when = (time) => time && html`<time datetime=${time} title=${date(time)}>${relative(time)}</time>`;
-
-/** An RFC 3339 time in a sentence, with the "at" or "until" before it. */
-const TIME_IN_TEXT = /((?:\bat |\buntil )?\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)/;
+/**
+ * The date and the time of day, with the distance from now as a tooltip.
+ * @param {string} time
+ */
+export const exactly = (time) => time && html`<time datetime=${time} title=${relative(time)}>${date(time)}</time>`;
 
 /**
  * Turns "at TIME" into "in 3 hours", and "until TIME" into "for another 3 hours".
@@ -106,10 +109,10 @@ export function toneOf(state) {
 export const toneOfTask = (state) => (state === "ready" ? "busy" : toneOf(state));
 
 /**
- * An outdated task still runs an older spec than its service has.
+ * An outdated task still runs an older spec than its service has. That is usual during a rolling update.
  * @type {(task: TaskRow) => Tone}
  */
-export const taskTone = ({ State, Outdated }) => (Outdated ? "warning" : toneOfTask(State));
+export const taskTone = ({ State, Outdated }) => (Outdated && !isFault(toneOfTask(State)) ? "busy" : toneOfTask(State));
 
 /** @type {(node: NodeRow) => Tone} */
 export const nodeTone = ({ Problem, State, Availability }) =>

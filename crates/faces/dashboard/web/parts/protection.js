@@ -6,7 +6,7 @@ import { swarm } from "../lib/swarm.js";
 import { link, prose, tonedBadge } from "./basics.js";
 import { action, field } from "./dialog.js";
 import { Consequences } from "./previews.js";
-import { table, timeColumn } from "./table.js";
+import { table, timeColumn, timeOrNeverColumn } from "./table.js";
 
 const END_REHEARSAL = "/skep/recovery/end-rehearsal";
 /**
@@ -57,7 +57,7 @@ export function Protection({ trigger }) {
     ["Kind", (row) => row.Kind],
     ["Protection", (row) => `${row.Protection} ${row.Note}`.trim(), protection],
     ["Schedule", (row) => row.Schedule],
-    timeColumn("Last backup", (row) => row.LastBackup),
+    timeOrNeverColumn("Last backup", (row) => row.LastBackup),
     timeColumn("Test restore", (row) => row.TriedAt),
     ["Would lose", (row) => row.WouldLose],
   ];

@@ -3,7 +3,7 @@ import { useLayoutEffect, useState } from "preact/hooks";
 import { bytes, compare, count, csv } from "../lib/format.js";
 import { html, redraw, toValue } from "../lib/html.js";
 import { faultsFirst } from "../lib/tones.js";
-import { button, failure, loading, nodeLink, when } from "./basics.js";
+import { button, exactly, failure, loading, nodeLink, when } from "./basics.js";
 
 const PAGE_ROWS = 100;
 
@@ -41,6 +41,16 @@ export function table(name, { data, error, none, tone }, columns, actions) {
 export const sizeColumn = (title, value) => [title, value, (row) => bytes(value(row))];
 /** @type {(title: string, value: (row: Json) => string) => Column<Json>} */
 export const timeColumn = (title, value) => [title, value, (row) => when(value(row))];
+/**
+ * For a list in which the user chooses a row by its time. Many rows would read "3 days ago" otherwise.
+ * @type {typeof timeColumn}
+ */
+export const exactTimeColumn = (title, value) => [title, value, (row) => exactly(value(row))];
+/**
+ * For a time whose absence is an answer, too. The column stays even if no row has a time.
+ * @type {typeof timeColumn}
+ */
+export const timeOrNeverColumn = (title, value) => [title, value, (row) => when(value(row)) || "never"];
 /** @type {Column<Json>} */
 export const NODE_COLUMN = ["Node", (it) => it.node.Name, (it) => nodeLink(it.node.id)];
 

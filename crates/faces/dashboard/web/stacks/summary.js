@@ -1,13 +1,33 @@
 // The three answers at the top of a stack's page: whether it is up, what changed last, and whether its data is backed up.
 import { count } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
-import { useGet } from "../lib/load.js";
-import { backupTarget, swarm } from "../lib/swarm.js";
+import { useGet, useTick } from "../lib/load.js";
+import { backupTarget, services, swarm } from "../lib/swarm.js";
 import { isFault } from "../lib/tones.js";
 import { commas, link, prose, when } from "../parts/basics.js";
 import { PROTECTIONS } from "../parts/protection.js";
+import { dataOfStack, haltedServices } from "./answers.js";
 
 const MAX_NAMES = 3;
+const RELOAD_SECONDS = 30;
+
+/**
+ * Returns a trigger that changes with the stack's revision and state, and at a slow interval for all other changes.
+ * @param {StackRow} stack
+ */
+function useStackTrigger({ Revision, Deploying, DeployedAt, Health, Running, Desired }) {
+  return [Revision, Deploying, DeployedAt, Health.State, Running, Desired, useTick(RELOAD_SECONDS)].join();
+}
+
+/**
+ * Returns a trigger that changes with the backup target, and with the homes and backups of the stack's volumes.
+ * @param {StackDetail} [detail]
+ */
+function backupTrigger(detail) {
+  const volumes = (detail?.Volumes ?? []).map(({ Name }) => swarm.Volumes.get(Name));
+  const states = volumes.map((volume) => [volume?.HomeID, volume?.Backup?.State, volume?.Backup?.LastGood?.ID]);
+  return [backupTarget()?.URL, states].join();
+}
 
 /** @param {string} text */
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
@@ -31,17 +51,31 @@ const unknown = (title, error) =>
   card(title, "", error ? "Not known" : html`<span class="dim" aria-busy="true">Loading…</span>`, error);
 
 /** @param {{ stack: StackRow, hidesReason: boolean }} props */
-function Status({ stack: { Health, Services, Running, Desired }, hidesReason }) {
-  const answer = Health.Tone === "good" && Running > 0 ? "Up" : capitalised(Health.State);
+function Status({ stack: { Name, Health, Services, Running, Desired }, hidesReason }) {
+  // The manager calls a stack good even if some of its services have exited or are scaled to 0.
+  const halted = Health.Tone === "good" ? haltedServices(services().filter((service) => service.Stack === Name)) : [];
+  const isPartial = halted.length > 0;
+  const up = isPartial ? "Partly up" : "Up";
+  const answer = Health.Tone === "good" && Running > 0 ? up : capitalised(Health.State);
+  const names = halted.map((service) => link(url`#/services/${service.id}`, service.Name.replace(`${Name}_`, "")));
   const tasks = Desired > 0 ? `, ${Running} of ${count(Desired, "task")} running` : "";
   const reason = Health.Summary && !hidesReason && prose(Health.Summary);
-  return card("Status", Health.Tone, answer, count(Services, "service") + tasks, reason);
+  const notRunning = isPartial && ["Not running: ", firstNames(names)];
+  return card(
+    "Status",
+    isPartial ? "idle" : Health.Tone,
+    answer,
+    count(Services, "service") + tasks,
+    notRunning,
+    reason,
+  );
 }
 
 /** @param {{ stack: StackRow }} props */
-function LastRevision({ stack: { Name } }) {
+function LastRevision({ stack }) {
+  const { Name } = stack;
   /** @type {{ data?: RevisionRow[], error?: string }} */
-  const { data, error } = useGet(url`/skep/stacks/${Name}/history`, swarm.Index);
+  const { data, error } = useGet(url`/skep/stacks/${Name}/history`, useStackTrigger(stack));
   const last = data?.at(-1);
   if (!last) return unknown("Last change", error);
   const { Number: number, CreatedAt, Author, Description, Changed, Outcome } = last;
@@ -59,9 +93,11 @@ function LastRevision({ stack: { Name } }) {
  * A change that was no deploy, such as `docker service update`, has no revision. Only the timeline has it.
  * @param {{ stack: StackRow }} props
  */
-function LastEdit({ stack: { Name, Revision, DeployedAt } }) {
+function LastEdit({ stack }) {
+  const { Name, Revision, DeployedAt } = stack;
+  const trigger = useStackTrigger(stack);
   /** @type {{ data?: TimelineEntry[], error?: string }} */
-  const { data, error } = useGet(url`/skep/timeline?subject=${Name}&kind=deploy,service&limit=1`, swarm.Index);
+  const { data, error } = useGet(url`/skep/timeline?subject=${Name}&kind=deploy,service&limit=1`, trigger);
   if (!data) return unknown("Last change", error);
   const [last] = data;
   const time = when(last?.Time ?? DeployedAt) || "Not known";
@@ -73,18 +109,26 @@ function LastEdit({ stack: { Name, Revision, DeployedAt } }) {
 /** @param {{ stack: StackRow, detail?: StackDetail }} props */
 function Data({ stack, detail }) {
   /** @type {{ data?: BackupStatus, error?: string }} */
-  const { data, error } = useGet("/skep/backup-status", swarm.Index);
+  const { data, error } = useGet("/skep/backup-status", [useStackTrigger(stack), backupTrigger(detail)].join());
   if (!data || !detail) return unknown("Data", error);
-  const rows = data.Data.filter((row) => row.Stack === stack.Name || detail.Volumes.some((it) => it.Name === row.Name));
+  const { rows, unchecked } = dataOfStack(stack.Name, detail, data.Data);
+  const noTarget = !backupTarget() && link("#/backups", "The swarm has no backup target.");
+  const unlisted = unchecked.length > 0 && firstNames(unchecked);
   // The manager lists the least protected data first.
   const [worst] = rows;
-  if (!worst) return card("Data", "idle", "Nothing to back up", "No volume or folder with data was found.");
+  // A known failure matters more than a mount that was not checked.
+  if (unlisted && PROTECTIONS[worst?.Protection]?.tone !== "bad") {
+    return card("Data", "", "Not checked", ["The backup status does not list ", unlisted, "."], noTarget);
+  }
+  if (!worst)
+    return card("Data", "idle", "Nothing to back up", "No service writes to a named volume or a data folder.");
   const { tone, answer } = PROTECTIONS[worst.Protection] ?? { tone: "warning", answer: capitalised(worst.Protection) };
   const alike = rows.filter((row) => row.Protection === worst.Protection);
   const names = alike.map(({ Name }) => link(swarm.Volumes.has(Name) ? url`#/volumes/${Name}` : "#/backups", Name));
   const [oldest] = alike.map((row) => row.LastBackup).sort();
-  const note = backupTarget() ? worst.Note && prose(worst.Note) : link("#/backups", "The swarm has no backup target.");
-  return card("Data", tone, answer, firstNames(names), oldest && ["Last backup ", when(oldest)], note);
+  const note = noTarget || (worst.Note && prose(worst.Note));
+  const lastBackup = oldest && ["Last backup ", when(oldest)];
+  return card("Data", tone, answer, firstNames(names), lastBackup, note, unlisted && ["Not checked: ", unlisted]);
 }
 
 /** @param {{ stack: StackRow, detail?: StackDetail, hidesReason: boolean, isOverview: boolean }} props */
