@@ -61,5 +61,5 @@ fn only_a_dead_or_empty_node_and_an_unused_volume_are_removed() {
     assert_eq!(shop.sh("skep node ls --quiet").ok(), "node1");
 
     shop.exits(0, "skep stack down shop; skep volume rm --yes data");
-    shell.soon("skep volume ls --format '{{.Name}} {{.State}}'", "shop_data forgotten");
+    shell.soon("skep volume ls --quiet | wc -l", "0");
 }
