@@ -116,8 +116,8 @@ function Data({ stack, detail }) {
   const unlisted = unchecked.length > 0 && firstNames(unchecked);
   // The manager lists the least protected data first.
   const [worst] = rows;
-  // A known failure matters more than a mount that was not checked.
-  if (unlisted && PROTECTIONS[worst?.Protection]?.tone !== "bad") {
+  // A known fault matters more than a mount that was not checked.
+  if (unlisted && !["bad", "warning"].includes(PROTECTIONS[worst?.Protection]?.tone)) {
     return card("Data", "", "Not checked", ["The backup status does not list ", unlisted, "."], noTarget);
   }
   if (!worst)
