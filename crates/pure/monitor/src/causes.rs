@@ -289,7 +289,7 @@ fn list_checks(graph: &Graph<'_>, domains: &BTreeSet<String>, explanation: &mut 
     }
 }
 
-/// Adds its deepest cause to the alert of each service.
+/// Adds its deepest cause to the alert of each service, unless the alert names a cause already.
 pub fn add_to_alerts(view: &View, present: &mut Problems, now: Timestamp) {
     for (key, text) in present {
         let Some(service) = key.strip_prefix("task-failing/").and_then(|name| view.service_named(name)) else {
@@ -300,7 +300,11 @@ pub fn add_to_alerts(view: &View, present: &mut Problems, now: Timestamp) {
         if graph.slowness().is_some_and(|slow| text.contains(&slow.report.says)) {
             causes.extend(graph.hints());
         }
-        if let Some(cause) = causes.first().filter(|cause| !text.contains(&cause.says)) {
+        // An alert that names a cause, such as a frozen process, must not blame a second fault for it.
+        if causes.iter().any(|cause| text.contains(&cause.says)) {
+            continue;
+        }
+        if let Some(cause) = causes.first() {
             *text = format!("{text} Probable cause: {:.400}", cause.says);
         }
     }

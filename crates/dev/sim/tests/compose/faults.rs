@@ -178,6 +178,14 @@ fn a_process_is_stopped_by_a_signal() {
 }
 
 #[test]
+fn a_full_disk_is_not_blamed_for_a_frozen_process() {
+    let shop = after(2, |it| (it.container.stopped_processes, it.host.inodes) = (1, Fill { used: 9, limit: 9 }));
+    let alert = &shop.alerts["task-failing/shop_web"];
+    assert!(alert.contains("is frozen") && !alert.contains("disk"), "{alert}");
+    assert!(shop.alerts.contains_key("disk-full/node1"));
+}
+
+#[test]
 fn the_name_of_a_service_is_mistyped() {
     let mut shop = after(5, |it| it.unknown_name = Some("wroker"));
     assert_named(&shop, "task-failing/shop_web", WEB, "keeps looking up the name wroker");
