@@ -4,12 +4,13 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Args;
+use hyper::StatusCode;
 use skep_api::service::Service;
 use skep_model::monitoring::explain::{Explanation, Finding};
 use skep_model::monitoring::overview::{Tone, each};
 use skep_model::text::plain;
 
-use crate::api::{Api, escaped};
+use crate::api::{Api, escaped, refusal};
 use crate::format::Format;
 use crate::names::{self, Kind};
 use crate::output::{Line, count};
@@ -43,10 +44,12 @@ impl Explain {
             (Some(typed), None) => {
                 let mut service = typed.clone();
                 names::read(api, Kind::Service, [&mut service]).await?;
-                if !names::exists(api, Kind::Service, &service).await && names::is_stack(api, &typed).await {
+                let result = one(api, &service, &self.format).await;
+                let is_no_service = result.as_ref().is_err_and(|error| refusal(error) == Some(StatusCode::NOT_FOUND));
+                if is_no_service && names::is_stack(api, &typed).await {
                     several(api, Some(&typed), &self.format).await?
                 } else {
-                    one(api, &service, &self.format).await?
+                    result?
                 }
             }
             (None, stack) => several(api, stack.or_else(names::stack_of_folder).as_deref(), &self.format).await?,

@@ -21,6 +21,7 @@ fn short_commands_do_the_job_and_docker_gets_the_others_of_its_groups() {
     assert!(deployed.contains("\n  shop_report runs next at "), "{deployed}");
     has(&shop.exits(0, "skep version"), &["This client: 0.", "node2: 0."]);
     has(&shop.exits(0, "skep explain --exit-code"), &["Nothing is wrong in what was checked", "shop_web"]);
+    shell.says("skep explain shop", "Nothing is wrong in what was checked of");
 
     shop.exits(0, "skep service scale web=2");
     assert_eq!(shop.tasks("web").len(), 2);
