@@ -181,7 +181,7 @@ fn the_first_line_names_the_cause_of_every_breakage_of_a_shop() {
     shop.says("skep explain app-crash && echo passed", "passed");
     let age = shop.sh("docker images --format {{.CreatedAt}} skep/whoami").ok();
     assert!(age.starts_with("20"), "{age}");
-    shop.sh("skep service rm").fails("run `docker service rm`");
+    shop.sh("skep service rm").fails("Usage:  docker service rm");
 
     shop.lab.lab(&["kill", "node2"]).ok();
     names_cause(pinned, cause_of_pinned);
