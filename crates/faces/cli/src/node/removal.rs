@@ -50,10 +50,11 @@ impl Removal {
         }
 
         update(api, &node.id, |spec| "worker".clone_into(&mut spec.role)).await?;
+        let was_manager = node.spec.role == "manager" || node.manager_status.is_some();
         let began = Instant::now();
         // A manager can be removed only after it has left the quorum.
         while let Err(error) = api.call("DELETE", &format!("/nodes/{}?force=1", node.id), Vec::new()).await {
-            ensure!(node.manager_status.is_some() && began.elapsed() < PATIENCE, error);
+            ensure!(was_manager && began.elapsed() < PATIENCE, error);
             tokio::time::sleep(POLL_PERIOD).await;
         }
         println!("{name}");
