@@ -1,5 +1,5 @@
-//! `cargo xtask book`: the manual as a site with search. The contents follow the two indexes, docs/README.md and
-//! docs/contributing/README.md.
+//! `cargo xtask book`: builds the manual as a website with search. The site's table of contents is made from
+//! docs/README.md and docs/contributing/README.md.
 
 use std::collections::BTreeSet;
 use std::fs;

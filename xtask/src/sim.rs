@@ -1,4 +1,5 @@
-//! `cargo xtask sim`: runs the simulator, optimised, on all cores.
+//! `cargo xtask sim`: builds `skep-sim` with optimisations, and runs it on all cores. `skep-sim` tests the swarm's
+//! control plane under simulated random failures.
 
 use std::process::Command;
 

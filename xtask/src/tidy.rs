@@ -1,5 +1,7 @@
-//! Checks rules that the compiler does not: dependencies between crates, purity of the pure ones, the width of
-//! prose, and stray files. Everything is read from cargo's metadata and the files that git tracks.
+//! Checks rules that the compiler does not check: which crates may depend on which, that the crates in `crates/pure` do
+//! no I/O, the line width of prose, and that there are no stray files.
+//!
+//! The checks read only cargo's metadata and the files that git tracks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Build script: has the linker replace two functions of the C library with those in `src/sys.rs`.
+//! Build script: tells the linker to replace glibc's `getaddrinfo` and `__libc_dlopen_mode` with the functions in
+//! `src/sys.rs`.
 
 use std::env;
 

@@ -1,7 +1,8 @@
 //! Links `skep` statically where cargo does not read `.cargo/config.toml`, as in `cargo install --git`, and passes the
 //! linker the options that make the program smaller.
 //!
-//! Containers run this program, too (`--init`, the built-in image), and their file systems do not have its libraries.
+//! The binary must be static because it also runs inside containers, as `--init` and in the image `skep/whoami`. A
+//! container's file system lacks the host's shared libraries.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

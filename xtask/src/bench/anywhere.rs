@@ -1,5 +1,6 @@
-//! Measures the throughput of one TCP stream between two hosts behind home routers, once they have a direct path. For
-//! comparison, it alternates with an encrypted overlay in a lab without NAT.
+//! Measures the throughput of one TCP stream between two hosts behind home routers, once the hosts have a direct path.
+//!
+//! For comparison, the benchmark takes turns between those hosts and an encrypted overlay between hosts without NAT.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Client for a daemon's socket, with one keep-alive connection, and functions that poll over it.
+//! The benchmarks' client for the Docker API on a daemon's socket. It uses one keep-alive connection, and has functions
+//! that poll the API until a state is reached.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,5 @@
-//! Measures automation: waking a service, following a rise of load, rolling a canary back, and a thousand schedules.
+//! Measures automation: waking a service that was scaled to zero, scaling up under rising load, rolling a canary back,
+//! and running a thousand schedules.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};

@@ -1,7 +1,8 @@
-//! Times of a first backup, an unchanged backup and a restore by skep's commands, beside restic on the same files.
+//! Times a first backup, a backup of unchanged files and a restore, with skep and with restic on the same files.
 //!
-//! restic reads the volume while it is in use and at a normal priority. skep also pauses the writer, saves the swarm's
-//! state and syncs what it restores; restic's restore is followed by a sync.
+//! restic reads the volume at normal priority while a container writes to it. skep does more: it pauses the container,
+//! saves the swarm's state, and flushes restored files to disk. To match the flush, the benchmark runs `sync` after
+//! restic's restore.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,5 @@
-//! Starts many simulated workers on one lab host, for benchmarks of large swarms. These workers (`skep bench-workers`)
-//! run no containers.
+//! Starts many simulated workers on one host of a test cluster, for benchmarks of large swarms. These workers (`skep
+//! bench-workers`) run no containers.
 
 use std::net::Ipv4Addr;
 

@@ -1,5 +1,8 @@
-//! `skep deploy` beside `docker compose up --wait` on dockerd: the same Compose file on one host, timed from the start
-//! of the command to its end. Compose has no monitor period, so skep skips its own.
+//! Compares the time of `skep deploy` with that of `docker compose up --wait` on dockerd. Both commands deploy the same
+//! Compose file on one host, and are timed from start to end.
+//!
+//! skep normally watches new tasks for a while before it reports success. Compose does not, so the benchmark passes
+//! `--monitor 0s`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,7 +1,9 @@
-//! Requests lost while a service is updated, scaled down and moved off a node. A thousand requests per second go to the
-//! published port of every host, each on a connection of its own; or to its proxy, on kept connections.
+//! Counts the requests that are lost while a service is updated, scaled down and moved off a node.
 //!
-//! dockerd is not measured: without IPVS in the kernel, as here, its mesh passes no traffic at all.
+//! A thousand requests per second go to the hosts. In one variant, each request opens a new connection to the published
+//! port. In another variant, the requests go to the built-in proxy on keep-alive connections.
+//!
+//! dockerd is not measured: its routing mesh needs IPVS, which the benchmark machine's kernel lacks.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A relay that delays TCP as a distant link does. Not every kernel has netem.
+//! A TCP relay that adds latency, to simulate a distant server in benchmarks. It is used instead of `tc netem`, which
+//! not every kernel has.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};

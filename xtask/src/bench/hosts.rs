@@ -1,5 +1,7 @@
-//! Benchmark with many real lab hosts: the time until all have joined, and the CPU time that a task with a published
-//! port costs all of them together.
+//! Benchmarks a swarm of many hosts, which run real daemons in namespaces on this machine.
+//!
+//! It measures the time until all hosts have joined, and the total CPU time that the hosts spend on one task with a
+//! published port.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! A lab for a benchmark.
+//! Starts and controls a *lab* for a benchmark. A lab is a test cluster on this machine, whose hosts are made of Linux
+//! namespaces (`skep lab`).
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Describes the hardware of a run, without which its times say little.
+//! Describes the machine on which the benchmarks run: its processors, memory and kernel. The measured times mean little
+//! without this description.
 
 use std::fs::read_to_string;
 

@@ -1,7 +1,7 @@
-//! Benchmarks of the same operations on skep and on real dockerd, in one run and on the same kind of lab. The ratio
-//! counts, because absolute times on a shared machine mean little.
+//! Benchmarks of the same operations on skep and on real dockerd, in one run and on the same kind of test cluster.
 //!
-//! Each time is measured from the request until polling `/tasks` every 10 ms shows the wanted state.
+//! What matters is the ratio of skep's time to dockerd's, because absolute times on a shared machine mean little. Each
+//! time is measured from the request until `/tasks` shows the wanted state. `/tasks` is polled every 10 ms.
 
 mod anywhere;
 mod api;

@@ -1,10 +1,11 @@
 //! Benchmarks skep's network against alternatives.
 //!
-//! Each network path is measured in requests per CPU-second. The CPU time is that of client, server and proxy together,
-//! which other load on the machine changes little. Each round takes every path in turn.
+//! Each network path is measured in requests per CPU-second. The CPU time is that of client, server and proxy together.
+//! Other load on the machine has little effect on this figure. Each round of the benchmark measures every path in turn.
 //!
-//! Docker's own mesh needs IPVS, which this kernel lacks. So nft rules lead a packet as Docker's rules do: host,
-//! ingress namespace with both translations, a VXLAN made by hand, task. haproxy, nginx, wrk and iperf3 are Debian's.
+//! Docker's routing mesh needs IPVS, which the benchmark machine's kernel lacks. So the benchmark imitates that mesh
+//! with nftables rules. A packet goes from the host to an ingress namespace, which translates its source and
+//! destination, and then over a VXLAN to the task. haproxy, nginx, wrk and iperf3 come from Debian's packages.
 
 mod load;
 mod paths;

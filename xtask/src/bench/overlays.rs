@@ -1,5 +1,7 @@
-//! Throughput of one TCP stream between containers on two hosts, on a plain and on an encrypted overlay in turn.
-//! dockerd is not measured: without ESP in the kernel, as here, it runs nothing on an encrypted network.
+//! Measures the throughput of one TCP stream between containers on two hosts, on an unencrypted and on an encrypted
+//! overlay in turn.
+//!
+//! dockerd is not measured: its encrypted networks need IPsec ESP, which the benchmark machine's kernel lacks.
 
 use std::path::Path;
 

@@ -1,4 +1,6 @@
-//! Plots of cost against size, drawn by gnuplot from the figures named `<part>_<size>_<cost>`.
+//! Uses gnuplot to plot how benchmark results grow with the size of the test, such as the number of hosts.
+//!
+//! The points come from the results whose names have the form `<benchmark>_<size>_<measured cost>`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

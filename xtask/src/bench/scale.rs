@@ -1,6 +1,7 @@
 //! Scale benchmark: three real managers with thousands of workers that run no containers (`skep bench-workers`).
 //!
-//! The workers run on two lab hosts. A tenth of them is on the second host, which is killed during the run.
+//! The workers run on two hosts of a test cluster. A tenth of the workers is on the second host, which is killed during
+//! the run.
 
 use std::net::Ipv4Addr;
 use std::path::Path;

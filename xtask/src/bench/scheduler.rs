@@ -1,5 +1,8 @@
-//! The scheduler alone, measured by the benchmark of the crate `control`, without a daemon. swarmkit's times are
-//! recorded in that benchmark. They were measured with its own scheduler in memory, on a machine of the same kind.
+//! Runs the scheduler benchmark of the crate `skep-control`, which needs no daemon, and prints skep's times beside
+//! swarmkit's.
+//!
+//! swarmkit's times are constants in that benchmark. They were measured with swarmkit's scheduler in memory, on a
+//! machine of the same kind.
 
 use std::process::Command;
 

@@ -1,6 +1,7 @@
 //! Measures how a container's start time grows with the number of services on its network.
 //!
-//! The services have two tasks each, on a worker without containers. The timed containers run on a real worker.
+//! Each service has two tasks on a simulated worker, which runs no containers. The timed containers run on a real
+//! worker.
 
 use std::net::Ipv4Addr;
 use std::path::Path;

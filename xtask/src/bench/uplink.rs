@@ -1,5 +1,5 @@
-//! Times a deploy from a laptop over a link with 20 Mbit/s and 30 ms, until the new version answers. One line has
-//! changed in a large build context.
+//! Times a deploy from a laptop until the new version answers. The link has 20 Mbit/s and 30 ms of latency. One line of
+//! a large build context has changed since the previous deploy.
 
 use std::io::Read;
 use std::path::Path;

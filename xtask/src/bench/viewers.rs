@@ -1,4 +1,5 @@
-//! Times the dashboard in Chromium and `skep top` in tmux. Both show the swarm as the lab's first host has it.
+//! Times the web dashboard in Chromium and `skep top` in tmux. Both get the swarm's state from the first host of a test
+//! cluster.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
-//! Times the move of a volume that is being written to, and an import. For comparison, it times rsync and a sync of the
-//! same files between the same two hosts.
+//! Times the move of a volume while a task writes to it, and the import of a folder into a volume.
 //!
-//! rsync talks to its own daemon without encryption, and neither stops nor starts a task. Both favour rsync.
+//! For comparison, the benchmark times rsync followed by `sync`, with the same files and the same two hosts. rsync has
+//! two advantages: it talks to its own daemon without encryption, and it does not stop or start a task.
 
 use std::fs::{self, File};
 use std::io::Read;

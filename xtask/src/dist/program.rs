@@ -1,4 +1,4 @@
-//! Builds the program of the packages, for `dist` and `bench`.
+//! Compiles the `skep` executable as it is shipped in releases, for `cargo xtask dist` and `cargo xtask bench`.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,8 +1,8 @@
 //! Finds modules that use each other in a circle, at every depth of a crate.
 //!
-//! Only siblings are compared, each with everything below it. A module and its own submodules may use each other: they
-//! are one thing in several files. A name that a module imports counts as a use of the module that defines it,
-//! and of each module that re-exports it on the way.
+//! Only sibling modules are compared, and each sibling includes its submodules. A module and its own submodules may use
+//! each other, because they are one unit in several files. An import counts as a use of the module that defines the
+//! imported name. The import also counts as a use of each module that re-exports the name on the way.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};

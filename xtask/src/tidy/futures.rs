@@ -1,5 +1,5 @@
-//! Checks that public async functions return boxed futures in crates that other crates await. A plain future, and all
-//! futures inside it, would be compiled again in every crate that awaits it.
+//! Checks that a public async function returns a boxed future if other crates await it. An unboxed future, with all
+//! futures inside it, is compiled again in every crate that awaits it.
 
 /// Returns the faults of one file.
 pub(super) fn unboxed(path: &str, text: &str) -> Vec<String> {

@@ -1,5 +1,5 @@
-//! Reads the code of each crate and checks its modules: they must not use each other in a circle, and must not
-//! re-export another crate to crates that may not use it.
+//! Checks two rules for the modules of each crate. Modules must not use each other in a circle. A re-export must not
+//! give a crate access to a dependency that the crate is forbidden to use.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Checks that what Markdown pages refer to exists: links with their headings, paths of the repository, and tests.
+//! Checks that the references in Markdown pages are valid: links and their `#heading` anchors, paths in the repository,
+//! and names of tests.
 //!
 //! A path in backticks may leave out its first folders (`fit/filter.rs`), as long as some file ends that way.
 

@@ -1,4 +1,5 @@
-//! Helpers for swarms of several managers: who leads, and whether exactly the requested services run.
+//! Test helpers for swarms of several managers. The helpers find the leader, and check that exactly the requested
+//! services run.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,5 +1,8 @@
-//! Keep-alive HTTP clients for [`crate::load::Load`], which send requests to the host name `web`. If the server closes
-//! a connection without `Connection: close`, a request is lost.
+//! Keep-alive HTTP clients for the load generator [`crate::load::Load`]. The clients send requests to the host name
+//! `web`.
+//!
+//! A client reuses its connection until a response says `Connection: close`. If the server closes the connection
+//! earlier, the next request counts as lost.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

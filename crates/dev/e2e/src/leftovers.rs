@@ -1,4 +1,4 @@
-//! The check after every test that its lab left nothing on this machine.
+//! Checks after every test that the test's cluster (its *lab*) has left nothing behind on this machine.
 
 use std::path::{Path, PathBuf};
 

@@ -1,12 +1,13 @@
-//! End-to-end tests: the real binary on the hosts of a lab, driven by the stock docker CLI, as a user drives it.
+//! End-to-end tests, which drive the real skep binary with the stock docker CLI. skep runs in a *lab*: a test cluster
+//! whose hosts are made of Linux namespaces.
 //!
 //! The same tests run against real dockerd, to prove that they assert Docker's behaviour and not ours:
 //! `SKEP_E2E_DAEMON=dockerd cargo nextest run -p skep-e2e`. Tests of features that only skep has check
-//! [`Lab::is_dockerd`] and return. (If the kernel lacks IPVS, dockerd's own mesh passes no traffic, so tests of the
-//! mesh return, too.)
+//! [`Lab::is_dockerd`] and return early. Tests of the routing mesh also return early, because dockerd's mesh passes no
+//! traffic on a kernel without IPVS.
 //!
 //! A test states what it proves in comments of the form `// conformance: works | docker run --rm | note`. From these
-//! `cargo xtask conformance` makes docs/contributing/conformance.md.
+//! comments, `cargo xtask conformance` makes docs/contributing/conformance.md.
 
 pub mod api;
 pub mod build;

@@ -1,6 +1,8 @@
-//! Checks whether a history of concurrent operations on one register is linearizable: each operation takes effect at
-//! one moment between its call and its response, and each response is the one that a single register would give
-//! (Herlihy and Wing). The search is Wing and Gong's, with Lowe's memory of visited states.
+//! Checks whether a history of concurrent operations on one register is linearizable, as Herlihy and Wing define it.
+//!
+//! In a linearizable history, each operation takes effect at one moment between its call and its response, and each
+//! response is the one that a single register would give. The check searches for such an order with the algorithm of
+//! Wing and Gong, and uses Lowe's cache of visited states.
 
 use std::collections::HashSet;
 

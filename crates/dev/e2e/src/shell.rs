@@ -1,4 +1,5 @@
-//! Shell scripts that run against a lab of skep hosts, in a folder of their own.
+//! Runs a test's shell scripts in a temporary folder. In those scripts, the commands `docker` and `skep` talk to the
+//! test cluster.
 
 use std::process::Command;
 

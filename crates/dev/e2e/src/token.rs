@@ -1,5 +1,7 @@
-//! A registry with a token server (distribution `docs/spec/auth/token.md`): a proxy in this process in front of the
-//! lab's registry. It accepts only the user `bee` with the password `honey`.
+//! An image registry with token authentication, for tests. It accepts only the user `bee` with the password `honey`.
+//!
+//! A proxy in the test process issues and checks the tokens, and forwards the requests to the test cluster's registry.
+//! The protocol is described in `docs/spec/auth/token.md` of the Docker Distribution project.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

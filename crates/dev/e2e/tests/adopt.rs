@@ -1,4 +1,5 @@
-//! Tests of `skep adopt`, with a data root that dockerd wrote (`data/make-dockerd-root`).
+//! Tests of `skep adopt`, which copies images, volumes, networks and containers from dockerd's data root into skep. The
+//! script `data/make-dockerd-root` made the data roots for these tests.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, skep_binary};

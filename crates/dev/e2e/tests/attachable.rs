@@ -1,4 +1,4 @@
-//! Tests of attachable overlay networks: plain containers on any host can join them.
+//! Tests of attachable overlay networks, which standalone containers (`docker run`) on any host can join.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Tests of the build cache: when it hits, how it travels, and how it is limited.
+//! Tests of the build cache: when a step is reused, how the cache is shared through a registry, and how its size is
+//! limited.
 
 use serde_json::Value;
 use skep_e2e::build::{Context, Protocol, STAMP, by_both_protocols};

@@ -1,4 +1,5 @@
-//! Tests of the containers of `RUN`: mounts, secrets, networks and limits, and what they leave behind.
+//! Tests of the containers in which a Dockerfile's `RUN` steps execute: their mounts, secrets, networks and limits, and
+//! what they leave behind.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixListener;

@@ -1,6 +1,7 @@
-//! Tests that a swarm survives the loss of any minority of its managers during a deploy. In the end exactly the
-//! requested services run on every host, and no network link is left over. Not run against dockerd, which needs minutes
-//! to notice a dead host after it lost its leader.
+//! Tests that a swarm survives the loss of any minority of its managers during a deploy. In the end, the hosts must run
+//! exactly the requested services, with no network interface left over.
+//!
+//! These tests do not run against dockerd. After a change of leader, dockerd needs minutes to notice a dead host.
 
 use skep_e2e::{LATER, Lab, eventually};
 

@@ -1,5 +1,5 @@
-//! Tests that the crash of a skep process is reported: by the client that lost its connection, by `skep doctor` and in
-//! the timeline.
+//! Tests that the crash of a skep process is reported: by the client that lost its connection, by `skep doctor`, and in
+//! the swarm's event log (`skep timeline`).
 
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,4 @@
-//! Tests that the settings in a tuned server's `daemon.json` take effect, for example in its containers.
+//! Tests that dockerd's settings in `daemon.json` also take effect with skep, for example in containers.
 
 use skep_e2e::Lab;
 

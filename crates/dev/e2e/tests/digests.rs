@@ -1,4 +1,5 @@
-//! Tests that a service keeps the image whose digest the registry named when the service was created.
+//! Tests that creating a service resolves its image's tag to a digest, and that the service stays pinned to that
+//! digest.
 
 use std::time::Duration;
 

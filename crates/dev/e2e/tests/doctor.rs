@@ -1,4 +1,4 @@
-//! `skep doctor`: reports which packets do not get from host to host, and what to do.
+//! Tests that `skep doctor` reports blocked traffic between hosts, and says how to fix it.
 
 use std::process::Command;
 

@@ -1,6 +1,7 @@
-//! Tests that no request is lost while a service is updated, scaled down or moved off a node: a task gets its stop
-//! signal only when no host sends it new connections any more. Not run against dockerd if the kernel lacks IPVS,
-//! because its mesh then passes no traffic.
+//! Tests that no request is lost while a service is updated, scaled down or moved off a node. A task must get its stop
+//! signal only after all hosts have stopped sending it new connections.
+//!
+//! These tests do not run against dockerd, whose routing mesh passes no traffic on a kernel without IPVS.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;

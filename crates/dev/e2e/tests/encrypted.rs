@@ -1,5 +1,7 @@
-//! Tests of encrypted overlays, checked by capturing packets between hosts. Not run against dockerd: it accepts such a
-//! network, but without ESP in the kernel, as here, it runs no task on it.
+//! Tests of encrypted overlay networks, checked by capturing packets between hosts.
+//!
+//! These tests do not run against dockerd. dockerd needs IPsec ESP to run tasks on an encrypted network, and the test
+//! machine's kernel lacks ESP.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! Tests of the options of local networks, and of the options with which a container connects to such a network.
+//! Tests of the options of single-host networks (`docker network create`), and of the options with which a container
+//! connects to such a network.
 
 use std::net::TcpListener;
 

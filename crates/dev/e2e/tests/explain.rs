@@ -1,4 +1,4 @@
-//! `skep explain`: why a service is not as its spec asks, over the daemon's API.
+//! Tests of `skep explain`, which asks the daemon why a service does not run as its spec says.
 
 use std::process::Command;
 

@@ -1,5 +1,5 @@
-//! Tests of flags of `docker service create` and `update`: each is checked inside the task's container, and in the spec
-//! that Docker returns.
+//! Tests of the flags of `docker service create` and `update`. Each flag is checked inside the task's container, and in
+//! the service's spec as the API returns it.
 
 use serde_json::{Value, json};
 use skep_e2e::api::{Answer, call};

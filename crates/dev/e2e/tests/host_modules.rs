@@ -1,5 +1,5 @@
-//! Tests that no skep process loads the host's NSS modules, and that host names which only such a module knows still
-//! resolve.
+//! Tests that no skep process loads the host's NSS (Name Service Switch) modules. A host name that only such a module
+//! knows must still resolve.
 //!
 //! `scripts/check-names` checks the same with the real modules of several Debian releases.
 

@@ -1,4 +1,5 @@
-//! Tests of a host that gets its name after the daemon has started, and whose disk fills up.
+//! Tests that the daemon copes with two events on its host: the hostname is set after the daemon has started, and the
+//! disk fills up.
 
 use skep_e2e::{LATER, Lab, SOON, busybox_tar, eventually};
 

@@ -1,5 +1,5 @@
-//! Tests of the swarm's membership: the root certificate is rotated, join tokens expire, a removed node is locked out,
-//! and the audit log records it all.
+//! Tests of the swarm's membership: the root CA certificate is rotated, join tokens expire, a removed node is locked
+//! out, and the audit log records these events.
 
 use std::path::Path;
 use std::process::Command;

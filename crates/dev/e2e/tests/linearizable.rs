@@ -1,14 +1,15 @@
-//! Linearizability test. Clients write through all managers at once while the leader is killed, separated, paused, and
-//! lost with its host. The history of responses must be a history that a single server could have given.
+//! Linearizability test. Clients write through all managers at once. Meanwhile the leader is killed, cut off from the
+//! network, paused, or lost with its host.
 //!
-//! Claims that are checked:
-//! - *Writes are linearizable.* An update names the version that it was made from (compare-and-set). The successes and
-//!   refusals ("update out of sequence") that were answered must fit one order in real time, and the final state of the
-//!   swarm must fit its end. A write without a response may have happened or not.
-//! - *A client that stays with one manager reads its own writes, and never goes back in time.* Each manager answers
-//!   reads from what it has applied, and a follower may be behind. So reads on several managers are not linearizable,
-//!   by design, and are not part of the order. (The claim ends with a broken connection, because a manager that comes
-//!   back must first catch up.)
+//! The responses must be ones that a single server could have given. The test checks two claims:
+//! - *Writes are linearizable.* An update names the version that it was made from (compare-and-set). There must be one
+//!   order of the writes that agrees with real time, explains every success and refusal ("update out of sequence"), and
+//!   leads to the swarm's final state. A write without a response may have happened or not.
+//! - *A client that stays with one manager reads its own writes, and never goes back in time.* This holds until the
+//!   client's connection breaks, because a manager that comes back must first catch up.
+//!
+//! Each manager answers reads from its own copy of the state, and a follower's copy may be behind. So reads on several
+//! managers are not linearizable, by design, and are left out of the order.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -1,5 +1,5 @@
-//! Tests of unlocking a locked manager, of continuing a swarm from one surviving manager, and of restoring the swarm's
-//! state from a backup.
+//! Tests of unlocking a manager after a restart (`--autolock`), of continuing a swarm from one surviving manager, and
+//! of restoring the swarm's state from a backup.
 
 use std::process::Command;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! `--log-driver` and `--log-opt`: the effect of each option, and refusals in Docker's words.
+//! Tests of `--log-driver` and `--log-opt`. Each option must take effect, or be refused with Docker's error message.
 
 use std::path::Path;
 

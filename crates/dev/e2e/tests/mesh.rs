@@ -1,5 +1,7 @@
-//! Tests of published ports on every host, balanced over the tasks of all hosts, and of DNS names in containers. Not
-//! run against dockerd if the kernel lacks IPVS, because its mesh then passes no traffic.
+//! Tests of the routing mesh and of DNS names in containers. Every host must serve a published port, and balance the
+//! connections over the tasks of all hosts.
+//!
+//! These tests do not run against dockerd, whose mesh passes no traffic on a kernel without IPVS.
 
 use std::collections::BTreeSet;
 use std::net::UdpSocket;

@@ -1,4 +1,5 @@
-//! Tests of hosts behind one-to-one NAT, as in most clouds: no interface has the address that other hosts know them by.
+//! Tests of hosts behind one-to-one NAT, as in most clouds. Such a host is reached at a public address that is on none
+//! of its interfaces.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, busybox_tar};

@@ -1,5 +1,7 @@
-//! Tests of the network after failures: DNS, load balancing and the routing mesh must lead to exactly the present
-//! tasks, and no kernel may keep anything of earlier tasks. Not run against dockerd if the kernel lacks IPVS.
+//! Tests of the network after failures. DNS, load balancing and the routing mesh must lead to exactly the running
+//! tasks, and each host's kernel must forget the tasks that have ended.
+//!
+//! These tests do not run against dockerd, whose load balancing needs IPVS in the kernel.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

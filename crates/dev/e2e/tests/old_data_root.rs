@@ -1,4 +1,4 @@
-//! Tests that this build opens the data root that a released build has left on a host.
+//! Tests that the current code can open a data root that an earlier release of skep has written.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,7 @@
-//! Tests that storage never has two writers. On one host a new task waits until the old container has stopped; across
-//! hosts it waits for the failover delay.
+//! Tests that two tasks never write to the same storage at once.
+//!
+//! On one host, a new task waits until the old task's container has stopped. If the old task's host is unreachable, the
+//! new task waits for the time in the setting `failover.delay`.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Tests of power failures: the result of an answered request must be on disk, and that of an unfinished request must
-//! be absent.
+//! Tests of power failures. If a request was answered before the failure, its result must be on disk. An unfinished
+//! request must leave no result.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Tests of removing skep from a host with `skep teardown`, which the packages' scripts run.
+//! Tests of `skep teardown`, which removes skep from a host. The uninstall scripts of skep's Linux packages run that
+//! command.
 
 use skep_e2e::{Lab, SOON, eventually};
 

@@ -1,4 +1,4 @@
-//! Tests of secrets and configs: their limits, how they reach a container, and who may not have them.
+//! Tests of secrets and configs: their limits, how they reach a container, and who is denied access to them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tests of the service and node labels that control which task gets a connection, which client address it sees, and
-//! who may connect. Docker has no such labels.
+//! Tests of the service and node labels that control which task gets a connection, which client address the task sees,
+//! and who may connect. Docker has no such labels.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

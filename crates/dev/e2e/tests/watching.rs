@@ -1,5 +1,5 @@
 //! Tests of watching tasks from any manager: logs merged from every node, a terminal in a container on another node,
-//! and events that a client can continue from.
+//! and an event stream that a client can resume.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Following, LATER, Lab, SOON, eventually};

@@ -1,4 +1,5 @@
-//! Cgroups of a lab: `/skep-lab/<lab>/<node>` in every hierarchy, the cgroup parent of the host's daemon.
+//! The cgroups of a lab, which is a test cluster on one machine. Each host has the cgroup `/skep-lab/<lab>/<node>` in
+//! every hierarchy, and the host's daemon uses that cgroup as its cgroup parent.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,8 @@
 //! Disks of lab hosts: file systems with a size limit, so that a test can fill one without harm to this machine. A disk
 //! survives its host, as real ones do, and is removed with the lab.
 //!
-//! A tmpfs keeps all that was written. An ext4 on a loop device loses in a power failure what was not synced.
+//! There are two kinds of disk. A tmpfs keeps everything that was written. An ext4 on a loop device loses unsynced
+//! writes in a simulated power failure.
 
 use std::fs::{self, File};
 use std::io;

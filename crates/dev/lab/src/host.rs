@@ -1,5 +1,5 @@
-//! Process with pid 1 of a lab host: sets up the mount namespace, starts the daemon, restarts it when it dies or on
-//! request, and reaps orphaned processes. When it ends, so does the host.
+//! The process with pid 1 on a lab host. It sets up the mount namespace, starts the daemon, restarts the daemon after a
+//! crash or on request, and reaps orphans. The host ends when this process ends.
 //!
 //! This is the body of the hidden command `skep lab-host`, a process with one thread.
 

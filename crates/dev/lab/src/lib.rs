@@ -2,12 +2,12 @@
 //! make the nodes of a Kubernetes cluster.
 //!
 //! A host has a network, mount, UTS and PID namespace, and its own `/run`, hostname, state folder and cgroup parent.
-//! All hosts and this machine are connected to one switch. Killing a host kills its PID namespace: everything on it
-//! ends at once, as in a power failure, and its disk (the state folder) remains. A host can be behind one-to-one NAT,
-//! and workers behind a home router.
+//! All hosts and this machine are connected to one switch. Killing a host kills its PID namespace: every process on the
+//! host ends at once, as in a power failure. The host's disk (the state folder) remains. A host can be behind
+//! one-to-one NAT, and workers can be behind a simulated home router.
 //!
-//! Decides what a host consists of and how it is named. Must not know what runs on it beyond "a daemon with a Docker
-//! socket": a swarm is formed through the same API that users have.
+//! This crate decides what a host consists of and how a host is named. The crate must know only that a host runs "a
+//! daemon with a Docker socket". So it forms a swarm through the same API that users have.
 //!
 //! Read first: [`Lab`], then [`host`] (the forked process) and `wire` (the switch).
 

@@ -1,4 +1,5 @@
-//! Operations on a lab: up, ls, exec, kill, start, restart, pause, partition, loss, readdress, heal, down.
+//! The operations behind `skep lab`, which runs a test cluster on one machine. They create, list and remove hosts, run
+//! commands on them, and inject faults such as kills, partitions and packet loss.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

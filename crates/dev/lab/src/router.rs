@@ -1,7 +1,7 @@
 //! Simulated home routers with NAT: the hosts behind a router share one address, and only replies are let in.
 //!
-//! A router has a namespace of its own, and takes the place and the address of its first host on the switch. It stays
-//! when its hosts are killed.
+//! A router has a network namespace of its own. On the lab's switch, the router takes the port and the address of the
+//! first host behind it. The router keeps running when its hosts are killed.
 
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;

@@ -1,4 +1,5 @@
-//! State of a lab on disk: its hosts and their addresses. The kernel tells whether they run, so that is never stored.
+//! The stored state of a lab, which is a test cluster on one machine: its hosts and their addresses. Whether a host is
+//! running is never stored, because the kernel can be asked.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! The connection of a lab to the outside: this machine routes for the hosts, and they use its name servers.
+//! Connects the hosts of a test cluster to the outside network. This machine routes the hosts' traffic, and the hosts
+//! use this machine's name servers.
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;

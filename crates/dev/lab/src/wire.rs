@@ -1,5 +1,5 @@
-//! The switch of a lab: a namespace with two bridges. `br0` connects the hosts and this machine. Hosts that a partition
-//! cuts off are moved to `br1`, where they reach only each other.
+//! The virtual network switch of a test cluster: a namespace with two bridges. `br0` connects the hosts and this
+//! machine. Hosts that a partition cuts off move to `br1`, where they reach only each other.
 //!
 //! A host behind NAT has a router in a namespace of its own, which takes the host's place and address on the switch.
 //!

@@ -1,46 +1,63 @@
 //! Deterministic simulator of a swarm's whole control plane, in one thread with a simulated clock, network and disks.
 //! Every change is tested with thousands of random failures, and each run can be repeated by its seed.
 //!
-//! **Real**: every decision. `skep-store` decides the effect of an entry. `skep-control` contributes `Writer`,
-//! `Sessions`, `membership`, attachments, routing and certificates; `skep-monitor` samples and alerts; `skep-agent`
-//! contributes `Worker` with its state machines, `fence`, `role`, `search`, `session`, `reports`, `attachments`,
-//! `volumes` and `backups`; `skep-access` admits requests about volumes, backups and stacks. Periods and deadlines
-//! are the daemon's own constants.
+//! **Real**: every decision is made by skep's own code. Periods and deadlines are the daemon's own constants.
+//! - `skep-store` decides the effect of a log entry.
+//! - `skep-control` contributes `Writer`, `Sessions`, `membership`, network attachments, routing and certificates.
+//! - `skep-monitor` contributes metric samples and alerts.
+//! - `skep-agent` contributes `Worker` with its state machines, `fence`, `role`, `search`, `session`, `reports`,
+//!   `attachments`, `volumes` and `backups`.
+//! - `skep-access` admits requests about volumes, backups and stacks.
 //!
 //! **Simulated**: everything that carries out the decisions.
-//! - hosts that crash, lose power, freeze and have clocks of their own;
-//! - wires that are cut (in one or both directions), slow or lossy, and on which messages overtake each other;
-//! - an engine whose containers start slowly, fail, exit, outlive the daemon, and are killed when their lease ends;
-//! - users who create, update, scale, roll back and remove services and jobs, create networks (small ones, which run
-//!   out of addresses), start and stop containers on them, drain, promote, demote and remove nodes, let hosts leave and
-//!   join again, and rotate tokens;
-//! - disks with named volumes, which tasks write to and hosts copy in rounds. In two worlds of three, most requests
-//!   make volumes move or choose their copy, and faults are aimed at the moments of a move;
-//! - in half of those worlds also backup targets, the processes that back up and restore, freezes and standbys;
-//! - in every third world also routes, an ACME server, a channel for alerts, and the conversion from state format 1;
-//! - in runs of their own (`stack_run`), users who deploy good and bad releases of a stack, roll back, set its secret
-//!   and edit its services;
-//! - in others (`automation_run`), clients' load with the hosts' readings of it, and a registry;
-//! - in others (`replication_run`), the kernel's DRBD under replicated volumes, with disks that fail;
-//! - in others (`workload_run`), users of kubectl, whose requests pass the real `skep-kube`.
+//! - Hosts that crash, lose power, freeze and have clocks of their own.
+//! - Network links, called *wires*, that are cut (in one or both directions), slow or lossy. Messages can overtake each
+//!   other.
+//! - A container engine whose containers start slowly, fail, exit, outlive the daemon, and are killed when their lease
+//!   ends.
+//! - Users who create, update, scale, roll back and remove services and jobs. The users also create networks that are
+//!   small enough to run out of addresses, and start and stop containers on those networks. They drain, promote, demote
+//!   and remove nodes, let hosts leave and join again, and rotate tokens.
+//! - Disks with named volumes, which tasks write to and hosts copy in rounds.
 //!
-//! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
-//! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
-//! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places`
-//! follows `attachments.rs`, `sandboxes.rs` and `manager/attach.rs`. `chores` follows `proxy/certificates.rs` and the
-//! crate `observer`, and `volumes` follows `volumes/` and `backups/`.
+//! Some parts are simulated only in some runs:
+//! - In two runs of three, most requests move a volume or choose one of its copies, and faults are aimed at the moments
+//!   of a move.
+//! - Half of those runs also have backup targets, the processes that back up and restore, container freezes, and
+//!   standbys (copies of volumes on a second node).
+//! - Every third run has proxy routes, an ACME server, a channel for alerts, and the conversion from state format 1.
+//! - In `stack_run`, users deploy good and bad releases of a stack, roll back, set the stack's secret and edit its
+//!   services.
+//! - `automation_run` has clients that put load on services, hosts that measure the load, and a registry.
+//! - `replication_run` has the kernel's DRBD under replicated volumes, with disks that fail.
+//! - `workload_run` has users of kubectl, whose requests go through the real `skep-kube`.
 //!
-//! **Not simulated**: cryptography (a certificate is its role; it does not expire), rotation of the root, join tokens;
-//! gRPC and its framing (a session is an ordered stream that stalls while its wire is cut, and ends with its process);
-//! the data plane, DNS and logs; real containers and files (a volume's content is the set of its writes); the code of
-//! `skep-node`'s I/O layer. `skep-node`'s own tests and `e2e` on lab hosts test those.
+//! The simulator connects the real and the simulated parts with a short version of `skep-node`'s I/O layer. Each of
+//! these modules is modelled on files of the daemon:
+//! - `leader` on `manager/leader.rs`, and `dispatch` on `manager/dispatcher.rs`;
+//! - `roles` on `manager/roles.rs` and `member.rs`;
+//! - `client` on `Manager::settle`, and `joining` on `lifecycle.rs`;
+//! - `session` and `agent` on `agent_loop/`;
+//! - `places` on `attachments.rs`, `sandboxes.rs` and `manager/attach.rs`;
+//! - `chores` on `proxy/certificates.rs` and the crate `observer`;
+//! - `volumes` on `volumes/` and `backups/`.
 //!
-//! Gossip and the probes of silent nodes are answered at once, according to the state of the wires. All members of
-//! consensus share one clock, so that of a frozen host keeps running, but the host sends and receives nothing.
+//! **Not simulated**: the following parts are left to `skep-node`'s own tests and to the crate `e2e`.
+//! - Cryptography, rotation of the root CA, and join tokens. A simulated certificate is only a node's role, and does
+//!   not expire.
+//! - gRPC and its framing. A simulated session is an ordered stream that stalls while its wire is cut, and ends with
+//!   its process.
+//! - The data plane, DNS and logs.
+//! - Real containers and files. A simulated volume's content is the set of writes that it has received.
+//! - The code of `skep-node`'s I/O layer.
 //!
-//! The log is the real `skep-consensus` (openraft, redb) on a simulated disk that loses and tears unflushed data
-//! (`log::raft`; ADR 0008 says what is simulated), or a model of its guarantees (`log::model`), which runs more seeds
-//! in the same time. Start with `world`; then read `leader`, `faults`, and one file of `invariants`.
+//! Gossip and the probes of silent nodes are answered at once, according to the state of the wires. All Raft members
+//! share one clock. So the Raft clock of a frozen host keeps running, but the host sends and receives nothing.
+//!
+//! The replicated log has two implementations. `log::raft` runs the real `skep-consensus` (openraft, redb) on a
+//! simulated disk that loses and tears unflushed data; ADR 0008 says what is simulated. `log::model` only models the
+//! log's guarantees, and so runs more seeds in the same time. Start with `world`; then read `leader`, `faults`, and one
+//! file of `invariants`.
 #![forbid(unsafe_code)]
 
 mod automation_run;

@@ -1,4 +1,5 @@
-//! `cargo xtask sim`: runs many seeds on all cores, or one seed with everything that happens.
+//! The simulator's command line, `cargo xtask sim`. It runs many seeds on all cores, or runs one seed and can print
+//! every event.
 
 use std::io::Write;
 use std::panic::catch_unwind;

@@ -1,5 +1,7 @@
-//! A run in which a database has replicated volumes (ADR 0054). Users convert, grow, move, restore and remove them,
-//! while hosts, links and disks fail. Afterwards the database must run, and its copies must be in sync.
+//! A simulation run in which a database has replicated volumes (ADR 0054). Users convert, grow, move, restore and
+//! remove the volumes, while hosts, links and disks fail.
+//!
+//! Afterwards the database must run, and the two copies of each replicated volume must be in sync.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,5 @@
-//! A run in which users deploy, roll back and edit one stack while hosts fail. Afterwards one more release must work.
+//! A simulation run in which users deploy, roll back and edit one stack while hosts fail. Afterwards one more deploy
+//! must succeed.
 
 use std::time::Duration;
 

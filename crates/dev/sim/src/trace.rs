@@ -1,5 +1,7 @@
-//! The readable trace of a simulation run. Its main events form the *story*, which the golden tests compare. All steps,
-//! also the minor ones, go into the hash that checks that two runs of one seed are the same.
+//! The readable trace of a simulation run. The main events of the trace form the *story*, which the golden tests
+//! compare with a recorded story.
+//!
+//! All events, also the minor ones, go into a hash. Two runs of one seed must have the same hash.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A run in which users of kubectl roll out, scale and delete workloads and drain nodes while hosts fail. Afterwards
-//! every workload must be as its last manifest says.
+//! A simulation run in which users of kubectl roll out, scale and delete workloads and drain nodes while hosts fail.
+//! Afterwards every workload must be as its last manifest says.
 
 mod manifests;
 #[cfg(test)]

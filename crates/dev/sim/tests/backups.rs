@@ -1,7 +1,8 @@
-//! Tests backups, restores and standby promotions under faults. At every moment of each, the node with the data, the
-//! standby or the leader is killed or cut off.
+//! Tests backups, restores and failovers to a standby (a volume's copy on a second node) under faults.
 //!
-//! The invariants check the data; these tests check that the fault struck, and that the work succeeds afterwards.
+//! At every stage of each operation, one host is killed or cut off: the node with the data, the node with the standby,
+//! or the leader. The invariants check the data. These tests check that the fault struck, and that the operation
+//! succeeds afterwards.
 
 /// Only n4 and n5 take tasks. The services that follow this begin on n4.
 const SWARM: &str = "\

@@ -1,5 +1,7 @@
-//! Tests deploys under faults. The invariants check migrations, plans, and start conditions such as `depends_on`; these
-//! tests check how each release ends.
+//! Tests of deploying a stack under simulated faults. These tests check whether each deploy succeeds or is rolled back.
+//!
+//! Meanwhile the simulator's invariants check that a database migration runs at most once, that a deploy does what its
+//! dry run predicted, and that start conditions such as `depends_on` are met.
 
 use std::ops::Range;
 

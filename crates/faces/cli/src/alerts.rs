@@ -1,4 +1,4 @@
-//! The commands `skep alert …`, which show the swarm's alerts, silence them, and test their channels.
+//! The commands `skep alert …`, which show the swarm's alerts, silence them, and send a test notification.
 
 use anyhow::ensure;
 use clap::Subcommand;

@@ -1,4 +1,5 @@
-//! Rewrites what habit makes users type into skep's own command, before the line is parsed.
+//! Rewrites commands that users type out of Docker habit, before the command line is parsed. For example,
+//! `skep service scale` becomes `skep scale`.
 
 use std::ffi::OsString;
 

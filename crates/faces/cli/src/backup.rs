@@ -1,4 +1,5 @@
-//! `skep backup …`: all commands about backups. Some have an older name under `volume`, `swarm` or `backup-target`.
+//! `skep backup …`: all commands about backups. Some are also available under an older name in `skep volume`,
+//! `skep swarm` or `skep backup-target`.
 
 mod files;
 mod recover;

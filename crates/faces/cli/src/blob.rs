@@ -1,4 +1,5 @@
-//! `skep secret …` and `skep config …`: new versions of secrets and configs under one name.
+//! `skep secret …` and `skep config …`: list and remove secrets and configs, and give one a new value while it keeps
+//! its name.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,8 @@
-//! Chooses the daemon as docker does: by `--host`, `--context`, `DOCKER_HOST`, `DOCKER_CONTEXT`, or the current
-//! context. `SKEP_URL` comes before `DOCKER_HOST`, and skep's own current swarm before docker's context.
+//! Chooses the daemon to connect to, as docker does: by `--host`, `--context`, `DOCKER_HOST`, `DOCKER_CONTEXT`, or
+//! docker's current context.
+//!
+//! skep adds two sources. `SKEP_URL` takes precedence over `DOCKER_HOST`. The swarm that was chosen with `skep context`
+//! takes precedence over docker's current context.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

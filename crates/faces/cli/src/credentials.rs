@@ -1,5 +1,7 @@
-//! The credentials of a backup target, and its recovery key. They come from files or the environment, because every
-//! user of a host can read a program's arguments.
+//! Reads the credentials for the S3 or SFTP server that stores backups, and the password that encrypts the backups (the
+//! *recovery key*).
+//!
+//! These secrets come from files or the environment, because every user of a host can read a program's arguments.
 
 use std::fs::File;
 use std::io::Read;

@@ -1,4 +1,5 @@
-//! Handles commands of the docker CLI that skep lacks: passes them on to that program, or points to it.
+//! Handles docker commands that a user types after `skep`, but that skep lacks. The command is passed on to the docker
+//! CLI, or the user gets a hint to run it with `docker`.
 
 use std::ffi::OsString;
 

@@ -1,4 +1,5 @@
-//! `skep doctor` for a swarm: its hosts, the network between them, and what it exposes.
+//! The part of `skep doctor` that checks a whole swarm: the hosts, the network between the hosts, and the security
+//! risks, such as exposed databases.
 
 use std::io::Write;
 use std::process::ExitCode;

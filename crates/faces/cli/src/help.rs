@@ -1,5 +1,5 @@
-//! The two lists of commands: the short one of `skep --help`, and that of `skep help --all`. Both are in groups, which
-//! clap cannot make.
+//! Builds the short list of commands for `skep --help`, and the full list for `skep help --all`. Both lists group the
+//! commands under headings, which clap cannot do.
 
 use std::ffi::OsString;
 

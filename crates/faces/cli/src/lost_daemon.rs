@@ -1,7 +1,7 @@
 //! Tells the user when a connection broke because a process of skep crashed on the host.
 //!
-//! Many commands repeat a request whose answer was lost. Without this, a request that crashes the daemon would crash it
-//! again and again, in silence.
+//! Many commands repeat a request whose answer was lost. If that request crashes the daemon, each repetition crashes
+//! the daemon again, so the user must be told.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -1,5 +1,5 @@
-//! Reads the names that a user types, for all commands alike: first as a service or volume of the project in this
-//! folder, then as a full name, then as an id.
+//! Resolves the object names that a user types in any command. A name is tried first as a service or volume of the
+//! Compose project in the current folder, then as a full name, then as an id.
 
 use std::collections::BTreeMap;
 use std::sync::Once;

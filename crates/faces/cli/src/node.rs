@@ -1,4 +1,5 @@
-//! `skep node …`: takes a node out of service and brings it back, and waits for the result.
+//! `skep node …`: the commands for the swarm's nodes. This file implements `drain` and `activate`, which take a node
+//! out of service or bring it back, and wait for the result.
 
 mod removal;
 

@@ -1,5 +1,5 @@
-//! Fails over to another manager: when a command finds the remembered manager of a swarm down, later commands go to
-//! another manager of that swarm.
+//! Fails over to another manager. The CLI stores one manager's address for each swarm. When a command finds that
+//! manager down, later commands go to another manager of the same swarm.
 //!
 //! The failed command is not repeated. The dead manager may have carried it out, and some commands are meant for one
 //! particular host.

@@ -1,4 +1,5 @@
-//! `skep pod …`: the containers of tasks, of which the docker CLI shows only the main one.
+//! `skep pod …`: commands for pods, which are tasks with several containers. The docker CLI shows only a pod's main
+//! container.
 
 use anyhow::Context;
 use clap::{Args, Subcommand};

@@ -1,4 +1,5 @@
-//! `skep quota …`: the limits that an admin sets for the operators of a stack.
+//! `skep quota …`: sets and lists quotas. A quota limits the CPU, the memory and the number of tasks of a stack whose
+//! users have the restricted role `operator`.
 
 use clap::{ArgGroup, Subcommand};
 use serde::Serialize;

@@ -1,4 +1,5 @@
-//! `skep registry …`: the logins of registries that the swarm keeps.
+//! `skep registry …`: stores, lists and removes the credentials with which the swarm pulls from private image
+//! registries.
 
 use anyhow::ensure;
 use clap::builder::NonEmptyStringValueParser;

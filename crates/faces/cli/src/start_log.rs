@@ -1,4 +1,5 @@
-//! Reads the newest lines of a service whose start takes long, so that its user sees what it is doing.
+//! Reads the newest log lines of a service that is slow to start, so that the waiting user sees what the service is
+//! doing.
 
 use std::time::{Duration, Instant};
 

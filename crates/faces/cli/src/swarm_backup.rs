@@ -1,4 +1,5 @@
-//! `skep backup state …`: copies the swarm's state from the daemon to a file, and back from a file or a backup target.
+//! `skep backup state …`: saves the managers' state (services, secrets and so on, but no volumes) to a file. Also
+//! restores that state from a file or from the swarm's backups.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,8 @@
-//! Replacements of two functions of the static C library, in both programs. The build scripts pass `--wrap` to the
-//! linker, which leads every call of `f` to `__wrap_f`, and `__real_f` to the original. [`skep_os::names`] says why.
+//! Replaces two functions of the statically linked C library, in both the full and the client-only `skep` binary.
+//! [`skep_os::names`] says why.
+//!
+//! The build scripts pass `--wrap` to the linker. The linker then sends every call of a function `f` to `__wrap_f`, and
+//! every call of `__real_f` to the original function.
 
 use std::ffi::{c_char, c_int, c_void};
 

@@ -1,6 +1,7 @@
 //! The signals, file modes and paths that differ between Linux, macOS and Windows.
 //!
-//! The loader of Compose files knows only paths with slashes, so on Windows it sees `C:\shop` as `/c/shop`.
+//! skep's Compose parser knows only paths with slashes, so on Windows this module converts `C:\shop` to `/c/shop` and
+//! back.
 
 #[cfg(any(test, not(target_os = "linux")))]
 pub(crate) mod plain_folder;

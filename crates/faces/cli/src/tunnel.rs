@@ -1,4 +1,5 @@
-//! `skep shell`, `skep port-forward` and `skep dial-stdio`: commands that copy bytes in both directions.
+//! The commands that relay a byte stream: `skep shell` to a shell in a container, `skep port-forward` to a container's
+//! port, and `skep dial-stdio` to the daemon's socket (for `--host ssh://`).
 
 use std::io::{self, IsTerminal};
 use std::net::IpAddr;

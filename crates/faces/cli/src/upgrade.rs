@@ -1,7 +1,8 @@
-//! `skep upgrade`: all hosts check a file, and then install it one after the other.
+//! `skep upgrade`: installs a new release of skep on the swarm's hosts. All hosts first check the release's file, and
+//! then install the release one host at a time.
 //!
-//! The manager decides the order and whether the swarm is well, and each host guards its own restart. This command
-//! stores nothing, so it can be interrupted and run again.
+//! The manager decides the order of the hosts and whether the swarm is healthy. Each host supervises the restart of its
+//! own daemon. This command stores nothing, so it can be interrupted and run again.
 
 mod file;
 mod host;

@@ -1,6 +1,7 @@
 //! The dashboard's static files, embedded in the binary, and their content security policy.
 //!
-//! The page is in `web/`, and uses only the public API. Read first: `README.md` beside it, then `web/app.js`.
+//! The web application's source is in `web/`, and uses only skep's public API. Read this crate's `README.md` first,
+//! then `web/app.js`.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,8 @@
-//! The middleware of every API request. It handles the API version and the node in the path, checks the caller's role
-//! and limits, adds common headers, and finishes a change whose client has disconnected.
+//! The middleware that every API request passes through.
+//!
+//! It parses the path's prefixes, which name an API version or a node to forward the request to. It checks the caller's
+//! role and limits, and adds common response headers. A request that changes something runs to its end even if its
+//! client disconnects.
 
 use std::convert::Infallible;
 use std::sync::Arc;

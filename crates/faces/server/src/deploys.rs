@@ -1,5 +1,5 @@
-//! Starts the crate `deployer`, which deploys stacks from the git branches that they follow, and gives it this daemon's
-//! builder and options.
+//! Starts the background loops of the crate `deployer`, which deploy stacks from git and update services' images. Also
+//! lets that crate build images, on this host or on another node.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The *door*: the single path by which request handlers write to the swarm's state. It passes the wanted write to the
-//! node together with the request's caller, so that the rules in the crate `access` can allow or refuse it.
+//! The *door* is the only way for a request handler to write to the swarm's state. It submits each write with the
+//! identity of the caller, so that the crate `access` can allow or refuse the write.
 
 use std::convert::Infallible;
 

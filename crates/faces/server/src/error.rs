@@ -1,4 +1,4 @@
-//! Conversion of all crates' errors to HTTP statuses. No other code chooses a status for them.
+//! Converts the errors of all crates to HTTP error responses. No other code chooses the HTTP status of these errors.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

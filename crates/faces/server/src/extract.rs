@@ -1,4 +1,4 @@
-//! Extractors for query parameters and bodies, with moby's rules.
+//! axum extractors that read a request's path, query parameters and body in the same way as dockerd.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

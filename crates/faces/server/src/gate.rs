@@ -1,7 +1,8 @@
 //! Authorization: checks a request against the role that its route needs, and writes the request to the audit log.
 //!
-//! An operator's access to a container, an exec or a volume is checked here, because another node may serve the
-//! request. A write to the swarm's state is checked when its handler passes it to `door`.
+//! A user with the role `operator` may change only certain stacks. Such a user's access to a container, an exec or a
+//! volume is checked here, because another node may serve the request. Writes to the swarm's state are checked later,
+//! when the request's handler passes the write to the module `door`.
 
 use std::sync::{LazyLock, Mutex};
 

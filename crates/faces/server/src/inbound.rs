@@ -1,10 +1,10 @@
 //! Filters the bytes that a client sends before hyper parses them, to drop oversized query parameters that the client
 //! library dockerode adds.
 //!
-//! dockerode repeats the members of a JSON body in the query, and hyper refuses a URI of more than 64 KiB. Members of
-//! Docker's bodies begin with a capital letter, and no parameter of a query does. So parameters with a capital letter
-//! are dropped here as they arrive. To find the next query on a connection, the filter keeps track of the length of
-//! each body.
+//! dockerode repeats the fields of a JSON body in the URL's query, and hyper refuses a URI of more than 64 KiB. In
+//! Docker's API, the names of body fields begin with a capital letter, and the names of query parameters never do. So
+//! the filter drops every query parameter that begins with a capital letter. The filter also tracks the length of each
+//! body, to find where the next request on the connection begins.
 
 use std::io;
 use std::pin::Pin;

@@ -1,9 +1,11 @@
 //! The daemon's HTTP server. It serves the Docker Engine API and skep's own routes over unix sockets and TCP.
 //!
-//! Decides how a request reaches the engine, the network or the swarm, and how the result looks on the wire: routes
-//! (one file per resource), streams, hijacked connections, and the HTTP status of every error. Must not decide anything
-//! about containers or services. It keeps nothing on disk; in memory it has the callers' quotas,
-//! failed sign-ins, the states that Kubernetes' watches resume from, and what `observer` has seen.
+//! This crate decides how a request reaches the engine, the network or the swarm, and how the result looks on the wire.
+//! It has the routes (one file per resource), the streams, the hijacked connections, and the HTTP status of every
+//! error. It must not decide anything about containers or services.
+//!
+//! The crate keeps nothing on disk. In memory it keeps each caller's count of open requests, the failed sign-ins, the
+//! earlier states from which Kubernetes watches resume, and the monitoring data of the crate `observer`.
 //!
 //! ```text
 //!   listen, serve (sockets) --+--> app --> router --> gate (auth, roles) --> remote, or routes/* --> node, engine

@@ -1,4 +1,4 @@
-//! Sockets on which the API is served, and their connections.
+//! Binds the unix and TCP sockets on which the daemon serves its API, and accepts connections on them.
 
 mod address;
 mod exposed;

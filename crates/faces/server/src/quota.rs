@@ -1,5 +1,7 @@
-//! Limits on the parallel requests of callers with a role, so that none of them can exhaust the daemon's memory or take
-//! the others' turn. A request beyond a limit is refused at once; nothing waits.
+//! Limits the number of parallel API requests of authenticated callers, so that no caller can exhaust the daemon's
+//! memory or crowd out other callers.
+//!
+//! A request beyond a limit is refused at once, and is never queued.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! Forwards requests about containers of tasks on other nodes, and those below `/skep/nodes/NODE`. The node answers as
-//! if it had been asked directly.
+//! Forwards an API request to another node if the request concerns a task's container on that node, or if its path
+//! begins with `/skep/nodes/NODE`. The node answers as if it had been asked directly.
 //!
 //! A route's [`Forward`] says which requests go to another node, and which requests a node accepts from a manager.
 

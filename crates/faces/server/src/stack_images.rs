@@ -1,4 +1,5 @@
-//! Applies an operator's rights to requests that build, load, tag or remove images. [`ImageRights`] has the rules.
+//! Restricts which images a user with the role `operator` may build, load, tag or remove. An operator may change only
+//! certain stacks. [`ImageRights`] has the rules.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! `skep bench-network`: measures the network side alone, without engine or swarm, for `cargo xtask bench network`.
-//! Prints one line per figure, `name value`.
+//! `skep bench-network`: benchmarks skep's container networking without the container engine or a swarm, for
+//! `cargo xtask bench network`. Prints each result as a line `name value`.
 
 use std::collections::BTreeMap;
 use std::io::Read;

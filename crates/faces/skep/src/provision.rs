@@ -1,5 +1,7 @@
-//! `skep provision`: a host's side of `skep setup` and `skep takeover`. It runs as root, reads requests from standard
-//! input, and decides nothing. When the client goes away, it ends after the present request.
+//! `skep provision`: the helper that `skep setup` and `skep takeover` run as root on each host. It carries out the
+//! requests that these commands send to its standard input, and decides nothing.
+//!
+//! If the sender disconnects, the helper finishes the present request and exits.
 
 mod copies;
 mod dry_run;

@@ -1,8 +1,8 @@
-//! The server in the built-in image `skep/whoami`. It describes its host and the request, in the lines of
-//! traefik/whoami.
+//! The web server in the built-in image `skep/whoami`. It answers each request with a description of its host and of
+//! the request, in the format of the image `traefik/whoami`.
 //!
-//! Small on purpose, because dozens of these run on one small machine: a thread per connection, with limits, and no
-//! async runtime.
+//! The server is small on purpose, because dozens of copies run on one small machine. It has a thread per connection,
+//! with limits, and no async runtime.
 
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,6 +1,8 @@
-//! A repository's files on a target, as rustic_core reads and writes them.
+//! Gives the library `rustic_core` access to the files of a backup repository, in a folder, an S3 bucket or on an SFTP
+//! server.
 //!
-//! Every change passes here, so this is where a job that has failed or lost its lock is stopped.
+//! Every write to the repository goes through this module. So this module stops a backup job that has failed or has
+//! lost its lock on the repository.
 
 use std::collections::HashMap;
 use std::ops::Range;

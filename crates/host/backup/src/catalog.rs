@@ -1,5 +1,5 @@
-//! Backup jobs that concern a whole target instead of one volume: preparing the target for backups, and listing its
-//! snapshots.
+//! Two jobs that concern the backup storage as a whole, and no single volume: preparing the storage for backups, and
+//! listing its snapshots.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

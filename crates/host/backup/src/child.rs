@@ -1,7 +1,8 @@
-//! The daemon's side of a job: a child process that runs `PROGRAM backup-job`.
+//! Starts a backup job as a child process of the daemon (`PROGRAM backup-job`), and exchanges messages with that
+//! process.
 //!
-//! The child sets its own priorities and limits (`limits.rs`). It cancels its job when its output is closed, which also
-//! happens when the daemon dies.
+//! The child sets its own priorities and limits (`limits.rs`). The child cancels its job when the daemon's end of its
+//! output pipe closes, which also happens when the daemon dies.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;

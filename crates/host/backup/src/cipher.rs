@@ -1,4 +1,5 @@
-//! restic's encryption, for the files that rustic_core does not read or write for us: keys, locks and restored data.
+//! Implements restic's encryption for the data that skep handles without the library `rustic_core`: a repository's key
+//! files and lock files, and the file contents that a restore reads.
 
 use aes256ctr_poly1305aes::Aes256CtrPoly1305Aes;
 use aes256ctr_poly1305aes::aead::Aead;

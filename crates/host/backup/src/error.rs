@@ -1,4 +1,4 @@
-//! Errors of a job: a kind for programs, and a message that ends with what to do.
+//! Errors of a backup job. Each has a kind that code can match on, and a message that ends with advice for the user.
 
 use std::{fmt, io};
 

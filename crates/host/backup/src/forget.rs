@@ -1,7 +1,7 @@
-//! Removes expired snapshots, and then the data that no snapshot uses.
+//! Removes expired snapshots from a backup repository, and then prunes the data that no remaining snapshot uses.
 //!
-//! A prune deletes the data of every snapshot that is missing from its listing. So the job lists the snapshots once,
-//! checks that listing, and then uses no other.
+//! If the storage left a snapshot out of a listing, the prune would delete that snapshot's data. So the job checks one
+//! listing of the snapshots for completeness, and uses only that listing from then on.
 
 use rustic_core::repofile::SnapshotId;
 use rustic_core::{FileType, Id, LimitOption, PruneOptions};

@@ -1,8 +1,8 @@
 //! Backs up the output of a hook. A hook is a command, such as one that dumps a database. The daemon sends the output
 //! to the job as any number of [`frames`], followed by [`end`].
 //!
-//! The end carries the hook's exit code. A stream that stops before it fails the backup, so that neither a killed hook
-//! nor a killed daemon leaves half a dump as a snapshot.
+//! The end marker carries the hook's exit code. If the stream stops before the end marker, the backup fails. So half a
+//! dump never becomes a snapshot, even if the hook or the daemon is killed.
 
 use std::ffi::OsStr;
 use std::io::{self, Read};

@@ -1,7 +1,10 @@
-//! Reads the input that the daemon sends to a running job: the signals of a paused backup, or the output of a hook such
-//! as a database dump.
+//! Reads the input that the daemon sends to a running backup job.
 //!
-//! A separate thread reads the input, so that a job that is waiting for it can still fail and remove its lock.
+//! The input is either messages about the freezing of the containers that write to the volume, or the output of a
+//! command such as a database dump.
+//!
+//! A separate thread reads the input, so that a job can still fail and remove its repository lock while it waits for
+//! input.
 
 use std::io::{self, Read};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};

@@ -1,4 +1,4 @@
-//! Opens or creates a repository, and reads its snapshots.
+//! Opens or creates a restic backup repository, and reads its snapshots.
 
 use std::sync::Arc;
 

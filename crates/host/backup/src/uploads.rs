@@ -1,4 +1,5 @@
-//! Writes packs in the background. rustic_core writes one at a time, which leaves a distant link idle between them.
+//! Uploads a backup's pack files in the background. `rustic_core` alone uploads one pack at a time, which leaves the
+//! connection to a distant server idle between packs.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;

@@ -1,4 +1,5 @@
-//! State that all threads of a job share: its progress, and the first error, which stops the others.
+//! State that all threads of a backup job share: the job's progress, and its first error. That error makes the other
+//! threads stop.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};

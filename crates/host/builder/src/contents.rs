@@ -1,8 +1,8 @@
 //! A content-addressed store of the files that a client has uploaded. It is kept between deploys, so that the client
 //! sends only new or changed files (ADR 0048).
 //!
-//! A store is an entry of the build cache, with one file for each content, named by its SHA-256. This host computes the
-//! digests. The cache may drop a store at any time, so a client must be ready to send everything.
+//! A store is an entry of the build cache. Each file in a store is named by the SHA-256 of its content, and this host
+//! computes that digest itself. The cache may drop a store at any time, so a client must be ready to send everything.
 
 use std::collections::HashSet;
 use std::fs::{self, File};

@@ -1,4 +1,5 @@
-//! A request to build, in the form of BuildKit's attributes. Requests of `POST /build` are translated to it, too.
+//! A request to build an image, with its options as BuildKit's key-value pairs ("attributes"). Requests to
+//! `POST /build` are translated to this form, too.
 
 #[cfg(test)]
 mod tests;

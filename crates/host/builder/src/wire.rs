@@ -1,4 +1,5 @@
-//! BuildKit's messages, and a gRPC codec that leaves them encoded: tonic is then compiled once, not for each method.
+//! BuildKit's protobuf messages, and a gRPC codec that passes messages on as raw bytes. With this codec, the generic
+//! code of the gRPC library tonic is compiled once instead of once for each method.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;

@@ -1,4 +1,4 @@
-//! TLS with the client certificate that `docker` would use.
+//! Connects to a daemon over TLS, with the client certificate that `docker` would use.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Errors of the DRBD operations. Their texts are shown to the user, and a text stays the same as long as its cause
-//! does.
+//! Errors of the DRBD operations. Their texts are shown to the user. An error that recurs for the same cause has the
+//! same text each time.
 
 use std::io;
 use std::path::{Path, PathBuf};

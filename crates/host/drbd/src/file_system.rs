@@ -1,7 +1,7 @@
 //! Formats, mounts and grows the ext4 file system on the DRBD device of a replicated volume.
 //!
-//! These operations hang while DRBD has frozen the device, so they run in separate programs. A daemon with a hanging
-//! thread could not exit, and then no new daemon could start and thaw the device.
+//! These operations hang while DRBD has suspended I/O on the device, so they run in separate processes. If a thread of
+//! the daemon hung instead, the daemon could not exit, and no new daemon could start and resume the I/O.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -4,9 +4,9 @@
 //!
 //! ```text
 //! ext4                  file_system
-//! /dev/drbdN            resource changes it, status reads it, and the kernel calls helper
+//! /dev/drbdN            resource (configures it), status (reads its state), helper (handles its events)
 //! two loop devices      loops
-//! data.img, meta.img    folder, with the note
+//! data.img, meta.img    folder, note (a record of the copy's state beside these files)
 //! ```
 //!
 //! All calls block and need root. This crate decides nothing, and knows nothing of containers or swarms. Read first:

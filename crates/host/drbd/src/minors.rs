@@ -1,8 +1,8 @@
 //! Allocates the minor numbers of DRBD devices: the N in `/dev/drbdN`.
 //!
-//! A volume's copy claims a number with a symbolic link from the number to the copy's key. The link lasts until the
-//! host reboots. So a daemon finds its devices without running a program, and without reading the disk that holds the
-//! copies.
+//! Each local copy of a replicated volume claims a number by creating a symbolic link. The link's name is the number,
+//! and its target is the key that identifies the copy. The link lasts until the host reboots. So a restarted daemon
+//! finds its devices without running a program, and without reading the disk that holds the copies.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -3,7 +3,8 @@
 //! The file has two slots, and a write overwrites the older slot in place. So a write needs no free disk space, and a
 //! torn write leaves the previous note.
 //!
-//! A slot is the SHA-256 of the rest, and then a serial number and the note as JSON, padded with spaces.
+//! A slot begins with a SHA-256 checksum of its remaining bytes. Those bytes are JSON with a serial number and the
+//! note, padded with spaces.
 
 use std::fs::File;
 use std::io::{self, Read};

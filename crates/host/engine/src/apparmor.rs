@@ -1,5 +1,7 @@
-//! Chooses and loads the AppArmor profile of a container. Without one, the host's profiles would attach to programs
-//! that have the same path. All calls block.
+//! Chooses and loads the AppArmor profile of a container. If a container had no profile, the host's profile for a
+//! program would also apply to the container's program at the same path.
+//!
+//! All calls block.
 
 use std::io::Write;
 use std::path::Path;

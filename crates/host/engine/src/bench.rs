@@ -1,4 +1,4 @@
-//! Durations of a container's life cycle, for `cargo xtask bench`.
+//! Measures how long it takes to create, start, wait for and remove a container, for `cargo xtask bench`.
 
 use std::time::{Duration, Instant};
 

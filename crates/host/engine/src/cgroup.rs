@@ -1,4 +1,5 @@
-//! Cgroups of containers, v1 and v2: freezing, counting, killing what is left, removing.
+//! Operations on a container's cgroup (v1 or v2): freezing it, reading its counters, killing its remaining processes,
+//! and removing it.
 //!
 //! [`runtime`] creates the group and sets its limits; everything after that is a read or write of a small file.
 

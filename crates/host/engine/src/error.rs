@@ -1,4 +1,5 @@
-//! Engine errors in the words that Docker's tools read. The server derives the HTTP status from [`EngineError::kind`].
+//! Errors of the container engine. Their texts are dockerd's, because Docker's tools parse them. The API server derives
+//! the HTTP status from [`EngineError::kind`].
 
 use std::path::PathBuf;
 

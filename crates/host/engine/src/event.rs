@@ -1,7 +1,8 @@
 //! Events of containers, images, volumes and networks, as `docker events` shows them.
 //!
-//! There is a broadcast for listeners, and a bounded ring for requests with `since`. A slow listener loses the oldest
-//! events and is told their number; nothing ever waits for a listener.
+//! New events are broadcast to all listeners. The latest events are also kept in a ring buffer, for
+//! `docker events --since`. A slow listener loses the oldest events, and is told how many it has lost. Nothing ever
+//! waits for a listener.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

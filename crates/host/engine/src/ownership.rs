@@ -1,5 +1,7 @@
-//! Makes a volume writable for the users of a pod. Other containers may write to it meanwhile, so every file is reached
-//! through a descriptor, and no link leads out.
+//! Makes a volume writable for the users of a Kubernetes pod, as `fsGroup` asks.
+//!
+//! Other containers may change the volume meanwhile, so every file is reached through a descriptor, and no symbolic
+//! link can lead outside.
 
 use std::fs::{self, File, Permissions};
 use std::io;

@@ -1,4 +1,4 @@
-//! `--storage-opt size`: a limit for a container's writable layer, by a project quota.
+//! `--storage-opt size`: limits the size of a container's writable layer with a project quota of XFS or ext4.
 
 use std::collections::BTreeMap;
 use std::fs::File;

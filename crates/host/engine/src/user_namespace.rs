@@ -1,5 +1,5 @@
-//! User namespaces of containers (ADR 0046): chooses the range of host ids that a container gets, and makes the
-//! idmapped mounts that keep those ids out of the files on disk.
+//! User namespaces of containers (ADR 0046). Chooses the range of host user ids that a container gets, and makes
+//! idmapped mounts, so that files on disk keep the ids that the container sees.
 
 use std::collections::BTreeMap;
 use std::io;

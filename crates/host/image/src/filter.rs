@@ -1,4 +1,5 @@
-//! Filters of the API (`{"label": ["a=b"]}`) and their shell patterns.
+//! Parses and applies the filters of Docker's API, such as `{"label": ["a=b"]}`. It also matches shell patterns such as
+//! `app*` in a filter's values.
 
 use skep_model::{Labels, Timestamp};
 

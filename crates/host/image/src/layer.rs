@@ -1,7 +1,8 @@
 //! Layers on disk: `layers/<diff id>/{diff,blob,layer.json}`, created in `layers/tmp` and then renamed.
 //!
-//! Verifies layers: a layer's directory exists only if its tar had the digest in the directory's name. Knows nothing
-//! about who uses a layer. [`durability`] keeps that true through a power failure.
+//! A layer's directory is created only after the layer's tar has been verified against the diff id, which is the tar's
+//! digest. [`durability`] makes sure that a layer's files still match that digest after a power failure. This module
+//! does not know who uses a layer.
 
 mod compare;
 mod durability;

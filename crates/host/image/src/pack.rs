@@ -1,4 +1,5 @@
-//! Conversion of a directory to a tar, of a layer or of a container's files: the opposite of `unpack`.
+//! Packs a directory into a tar. The directory holds either a layer or a container's files. This is the opposite of
+//! `unpack`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,5 +1,6 @@
-//! Recovery of the image store after a power failure. It marks new layers once they are on disk, checks the layers that
-//! earlier releases wrote, and drops the images that have lost a layer. `layer::durability` explains the rules.
+//! Recovery of the image store after a power failure. It marks each new layer as synced once the layer is on disk,
+//! checks the layers that older versions of skep wrote, and drops the images that have lost a layer.
+//! `layer::durability` explains the rules.
 
 use std::sync::Arc;
 use std::time::Duration;

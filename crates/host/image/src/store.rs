@@ -1,4 +1,4 @@
-//! The image store: opens and saves the state, and removes layers that are no longer needed.
+//! The image store: loads and saves this host's database of images, and removes layers that are no longer needed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

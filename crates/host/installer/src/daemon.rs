@@ -1,5 +1,7 @@
-//! Restarts the daemon from outside: through systemd if it is a unit's main process, and otherwise by a signal after
-//! which it executes the installed program under the same pid.
+//! Restarts the daemon from another process, during an upgrade.
+//!
+//! If the daemon is the main process of a systemd unit, systemd restarts it. Otherwise the daemon gets a signal, and
+//! then executes the installed binary under the same pid.
 
 use std::ffi::OsString;
 use std::os::unix::process::{CommandExt, parent_id};

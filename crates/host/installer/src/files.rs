@@ -1,5 +1,7 @@
-//! Paths and operations of the files that an upgrade uses on a host. The upgrade guard and the daemon share the files
-//! `lock`, `confirmation` and `failure`. They may be of different releases, so the names and contents of these files
+//! Paths and operations of the files that an upgrade uses on a host.
+//!
+//! The daemon shares the files `lock`, `confirmation` and `failure` with the upgrade guard, which is the process that
+//! installs the new binary. The two processes may be of different releases, so the names and contents of these files
 //! must not change.
 
 use std::fs::{self, File, Permissions, TryLockError};

@@ -1,4 +1,5 @@
-//! Metadata of an inode: reading it, and making another inode's the same.
+//! Reads the metadata of an inode, such as its owner, mode, times and extended attributes, and applies that metadata to
+//! the inode's copy.
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 

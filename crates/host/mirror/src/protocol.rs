@@ -1,4 +1,4 @@
-//! Messages between target and source, and their limits.
+//! The messages between the source (sender) and the target (receiver) of a folder copy, and their limits.
 //!
 //! The target sends a request and the source answers with a series of replies. Only one side writes at a time, so a
 //! blocking stream cannot deadlock. A batch of entries costs at most three round trips.

@@ -1,4 +1,5 @@
-//! The rule for when an equal ctime proves that a file has not changed. Copies and backups both rest on it.
+//! The rule for when an unchanged ctime proves that a file has not changed. Folder copies and backups both use this
+//! rule to skip files.
 //!
 //! A write through `mmap` sets the ctime only if it dirties a clean page. Further writes to that page leave no trace.
 //! So a reader first syncs the file system, which makes all pages clean. A file whose ctime is older than that sync has

@@ -1,4 +1,5 @@
-//! Frames on the stream: four bytes of length, then one message in MessagePack.
+//! Framing of the messages between the sender and the receiver of a folder copy: four bytes of length, then one message
+//! in MessagePack.
 
 use std::io::{self, Read, Write};
 

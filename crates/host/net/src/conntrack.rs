@@ -1,8 +1,9 @@
 //! Deletion of tracked connections, so that clients of a backend that is gone try another one instead of hanging.
 //!
-//! A balanced connection stays with its backend because conntrack remembers the translation. That is what makes
-//! draining free, and what makes a dead backend sticky: a TCP client keeps sending into the void, and a UDP client with
-//! a fixed source port never leaves. Once the entry is deleted, the next packet is balanced anew (UDP) or reset (TCP).
+//! A balanced connection stays with its backend because conntrack remembers the translation. So a draining backend
+//! keeps its connections at no extra cost, but a dead backend keeps them too. A TCP client goes on sending without an
+//! answer, and a UDP client with a fixed source port never reaches another backend. Once the entry is deleted, the next
+//! packet is balanced anew (UDP) or reset (TCP).
 
 use std::collections::BTreeSet;
 use std::io;

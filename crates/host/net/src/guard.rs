@@ -8,10 +8,11 @@
 //!                    reject }
 //! ```
 //!
-//! Both ends of a connection check it, so that neither a host with an outdated plan nor a compromised host lets a
-//! connection through. Replies pass: a task that may not be connected to may still connect. The chains come after
-//! address translation and so match tasks' addresses, not VIPs. An open connection is reset once its client is no
-//! longer allowed. Networks with IPv6 have the same rules for their IPv6 addresses.
+//! Both the client's and the server's host check each connection. So a single host that is compromised, or has outdated
+//! rules, cannot let a forbidden connection through. Replies always pass, so a task that accepts no connections can
+//! still open its own. The chains run after address translation, so they match the addresses of tasks instead of the
+//! virtual addresses of services. An open connection is reset once its client is no longer allowed. Networks with IPv6
+//! have the same rules for their IPv6 addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

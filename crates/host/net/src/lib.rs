@@ -9,8 +9,8 @@
 //!                  \________|________________|___________ link (rtnetlink), nft (nf_tables)
 //! ```
 //!
-//! Decides how networks look in this host's kernel. Must not know what runs in a container, what a service is, or how a
-//! plan came about. Runs no program: no `ip`, `iptables` or `nft`.
+//! Decides how networks look in this host's kernel. Must not know what runs in a container, what a service is, or how
+//! the *plan* (the wanted state of swarm networking) was computed. Runs no program: no `ip`, `iptables` or `nft`.
 //!
 //! Read first: [`Net`], then `sandbox`, `bridge` and [`dataplane`].
 

@@ -6,9 +6,11 @@
 //! chain policy-in-0 { meta l4proto tcp th dport 80-80 accept }
 //! ```
 //!
-//! `policy-out` is alike. It comes after address translation, and so sees a Service's backend. Probes come from
-//! inside the namespace, and always pass. Packets are dropped and not refused: a new pod's first packet may arrive
-//! before the news of it, and its second try then succeeds.
+//! The chain `policy-out` does the same for outgoing traffic. It runs after address translation, so it sees the address
+//! of a Service's backend. Health probes come from inside the namespace, and always pass.
+//!
+//! Forbidden packets are dropped instead of rejected. A new pod's first packet may arrive before this host has learned
+//! of that pod, and after a drop the pod's retry can succeed.
 
 use std::net::Ipv4Addr;
 

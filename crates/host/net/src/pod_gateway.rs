@@ -8,8 +8,9 @@
 //! chain leaving  { type filter hook output; ip daddr @local accept; oifname pod-<tag> ct state invalid,new drop }
 //! ```
 //!
-//! Pods of other hosts can only answer through the link. The second chain is there unless a pod runs on the host's
-//! network. Forwarded packets meet the [rules of a bridge](crate::bridge::rules).
+//! The chain `arriving` drops new connections from pods to the host's source address, so only replies reach that
+//! address. The chain `leaving` lets the host connect only to its own pods, and is left out while a pod runs on the
+//! host's network. Forwarded packets pass the [rules of a bridge](crate::bridge::rules).
 
 use std::io;
 use std::net::Ipv4Addr;

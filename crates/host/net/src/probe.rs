@@ -1,8 +1,8 @@
 //! Checks for `skep doctor`: which packets get from host to host, and which features this kernel lacks.
 //!
-//! A datagram counts as received once it has passed this host's firewall: a raw socket sees what the kernel is about to
-//! deliver, whichever process has the port. Datagrams to a VXLAN port carry a VXLAN id that no network has, so the
-//! kernel drops them afterwards.
+//! A test datagram counts as received once it has passed this host's firewall: a raw socket sees what the kernel is
+//! about to deliver, whichever process has the port. Datagrams to a VXLAN port carry a VXLAN id that no network has, so
+//! the kernel drops them afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

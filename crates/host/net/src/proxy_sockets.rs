@@ -1,7 +1,8 @@
 //! Sockets of the built-in proxy: its connections into overlay networks, and its listeners on ports of the host. A
 //! listener gives its port up when a container publishes that port.
 //!
-//! The proxy's process creates the sockets. The daemon knows the overlays, and takes ports back from the proxy.
+//! The proxy runs in its own process, which creates the sockets. The daemon tells that process which overlay networks
+//! exist, and when to give up a port.
 
 use std::fs::File;
 use std::io;

@@ -1,5 +1,5 @@
-//! Lists and aborts the TCP sockets of a namespace by sock_diag(7). For listeners in `/proc/net/tcp`, the kernel
-//! would also walk the whole host's table of connections, which takes milliseconds.
+//! Lists and aborts the TCP sockets of a namespace by sock_diag(7). Reading `/proc/net/tcp` instead would take
+//! milliseconds, because the kernel would walk the whole host's table of connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

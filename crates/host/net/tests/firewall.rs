@@ -1,5 +1,5 @@
-//! Containers on hosts with other firewalls. Each test is such a host, in a network namespace of its own. Needs root,
-//! `nft` and `iptables-nft`.
+//! Tests of container networking on hosts that also have another program's firewall. Each test simulates such a host in
+//! a network namespace. Needs root, `nft` and `iptables-nft`.
 
 #![allow(clippy::unwrap_used, reason = "the lint's exception knows test functions only, not what they call")]
 

@@ -1,4 +1,4 @@
-//! Tests of networks of one host with IPv6, against the real kernel. Needs root.
+//! Tests of IPv6 on single-host networks, against the real kernel. Needs root.
 
 #![allow(clippy::unwrap_used, reason = "the lint's exception knows test functions only, not what they call")]
 

@@ -1,4 +1,4 @@
-//! Tests of sandboxes on bridge networks, against the real kernel. Needs root.
+//! Tests of sandboxes (containers' network namespaces) on bridge networks, against the real kernel. Needs root.
 
 #![allow(clippy::unwrap_used, reason = "the lint's exception knows test functions only, not what they call")]
 

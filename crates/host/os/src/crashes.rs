@@ -1,8 +1,11 @@
-//! Notices when a long-running process of skep dies of a signal, and keeps such a process from dumping its keys.
+//! Notices when a long-running process of skep dies of a signal, and keeps such a process from writing its keys to a
+//! core dump.
 //!
-//! Each watched process has a file `processes/NAME.PID.START` in the exec root, and removes it when it exits. So the
-//! file of a process that is gone is the record of a crash, also after SIGKILL. Its first line names the boot. The
-//! second line has the signal and the time: the dying process adds it if it can, and otherwise the first reader does.
+//! Each watched process creates a file `processes/NAME.PID.START` in skep's runtime directory, and removes the file on
+//! a normal exit. So a file whose process is gone records a crash, even after SIGKILL.
+//!
+//! The file's first line identifies the boot. The second line has the signal and the time. The dying process writes the
+//! second line if it can. Otherwise the first process that reads the file writes that line.
 
 use std::ffi::CString;
 use std::fs;

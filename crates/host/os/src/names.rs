@@ -1,8 +1,9 @@
 //! Resolves host names as the host does, without loading the host's NSS modules into this process.
 //!
-//! The program has its own static C library. A module of `/etc/nsswitch.conf` would load the host's C library too, and
-//! two C libraries in one process crash. So the linker takes the loading of modules out (`cli/src/sys.rs`), and the
-//! host's own program `getent` asks them. Without modules, or if `getent` finds nothing, `/etc/hosts` and DNS decide.
+//! skep is linked with a static C library. An NSS module from `/etc/nsswitch.conf` would load the host's C library too,
+//! and a process with two C libraries crashes. So the code that loads NSS modules is removed at link time
+//! (`cli/src/sys.rs`), and skep runs the host's program `getent` to query the modules. If the host has no such modules,
+//! or `getent` finds nothing, skep uses `/etc/hosts` and DNS.
 
 use std::net::IpAddr;
 use std::process::{Command, Stdio};

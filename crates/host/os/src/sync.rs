@@ -1,7 +1,7 @@
-//! Getting written data to disk, so that a power failure does not take it.
+//! Syncs written data to disk, so that it survives a power failure.
 //!
-//! Requests wait only for their own files. A sync of the whole file system also waits for all that other programs have
-//! written, which takes seconds beside a busy database.
+//! Where possible, a caller waits only for its own files. A sync of the whole file system also waits for all that other
+//! programs have written, which takes seconds beside a busy database.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

@@ -1,8 +1,8 @@
 //! Reads and discards the rest of a request's body after an early response.
 //!
-//! A connection that is closed with unread data is reset. A client that is still sending, such as `docker build` to a
-//! refusal, then reports "broken pipe" and never shows the response. So a server passes its requests through [`watch`],
-//! and calls [`Unread::discard`] with the response.
+//! A connection that is closed with unread data is reset. A client that is still sending, such as `docker build`
+//! uploading its context, then reports "broken pipe" and never shows the server's error. So a server passes its
+//! requests through [`watch`], and calls [`Unread::discard`] with the response.
 
 use std::future::poll_fn;
 use std::pin::Pin;

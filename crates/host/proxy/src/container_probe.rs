@@ -1,4 +1,5 @@
-//! The HTTP and gRPC tests of containers' probes. The caller makes the connection, and limits the time.
+//! Sends the HTTP or gRPC request of a container's health probe, and judges the response. The caller makes the
+//! connection, and limits the time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Forwards the dashboard's requests to the daemon, and makes the certificates for this host's names.
+//! Forwards requests for skep's web dashboard to the daemon. It also issues the TLS certificates for clients that open
+//! the dashboard by this host's own name or address.
 
 use std::collections::HashMap;
 use std::io;

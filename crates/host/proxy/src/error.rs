@@ -1,4 +1,5 @@
-//! Errors of certificates and their orders, and the reasons for which a connection ends early.
+//! The proxy's errors: failures to read, issue or order a certificate, and the reasons for which a connection ends
+//! early.
 
 use std::io;
 use std::process::ExitStatus;

@@ -1,7 +1,7 @@
 //! Lets the application answer `Expect: 100-continue`, so that it can refuse an upload before the upload begins.
 //!
-//! hyper sends `100 Continue` to a client as soon as its body is read. So the body is not read until the application
-//! has sent that status itself.
+//! hyper sends `100 Continue` to a client as soon as the proxy reads the request's body. So the proxy does not read the
+//! body until the application has sent that status itself.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Listens on one address, and hands the connections to the threads in turn. Gives the port up to a container that
-//! publishes it, and takes it again when it is free.
+//! Listens on one address, and hands new connections to the proxy's threads in turn. If a container publishes the same
+//! port, the listener releases the port, and binds it again once it is free.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! Enforces network policies and other access rules on the calls that pass the proxy on their way to a Kubernetes pod.
+//! Enforces network policies and other access rules on the requests and connections that the proxy forwards to a
+//! Kubernetes pod.
 
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;

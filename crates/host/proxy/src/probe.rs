@@ -1,4 +1,5 @@
-//! Sends a HEAD request to one of this host's own ports, to test whether the program that listens there serves a route.
+//! Sends a HEAD request to one of this host's own ports, to test whether the program that listens there serves a given
+//! domain and path. skep uses this when it takes ports over from another proxy.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Limits how many of the proxy's connections one client may hold, so that no client can lock the others out.
 //!
-//! A client gets another connection only while it has fewer than remain free. So one client takes half of them at most,
-//! a second client half of the rest, and a client with few connections still finds room.
+//! A client gets another connection only while it holds fewer connections than are still free. So one client can take
+//! at most half of all connections, and a second client at most half of the rest. A client with few connections still
+//! finds room.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

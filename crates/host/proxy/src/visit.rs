@@ -1,5 +1,7 @@
-//! Sends a task the HTTP request with which the leader checks a site. The request takes the proxy's path to the task,
-//! but is neither counted nor logged, and does not keep a service from scaling to zero.
+//! Sends an HTTP request to a task on behalf of the swarm's leader, which checks that the service's website works.
+//!
+//! The request takes the same path from the proxy to the task as a visitor's request. But it is neither counted nor
+//! logged, and does not keep the service from scaling to zero.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //! file that failed. All calls block.
 //!
 //! Contents, numeric owners, modes, modification times, links, hard links, FIFOs, devices and the attributes of
-//! [`is_image_xattr`](crate::is_image_xattr) are kept. Holes travel as zeros, and become holes again. Both directions
-//! go from folder to folder by descriptor and follow no link, so no name leads out of the root.
+//! [`is_image_xattr`](crate::is_image_xattr) are kept. Holes travel as zeros, and become holes again. Packing and
+//! unpacking open each folder through its parent's descriptor and follow no link, so no name leads out of the root.
 
 mod entry;
 mod error;

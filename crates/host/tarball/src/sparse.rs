@@ -1,4 +1,5 @@
-//! Maps of sparse files, in GNU tar's four formats. Such a member stores only the extents that have data.
+//! Reads the map of a sparse file in a tar, in any of GNU tar's four formats. The tar stores only the file's extents
+//! that have data, and the map says where they belong.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};

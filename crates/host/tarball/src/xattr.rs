@@ -1,4 +1,4 @@
-//! The extended attributes that travel with a file: its capabilities, its ACLs and those of users.
+//! The extended attributes that are kept in a tar: a file's capabilities, its ACLs and its `user.*` attributes.
 
 use std::collections::BTreeMap;
 use std::io;

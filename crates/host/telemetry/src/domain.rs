@@ -1,5 +1,5 @@
-//! Checks that a domain leads to the swarm: resolves its DNS records as a visitor would, and asks each address which
-//! server it is.
+//! Checks that a domain leads to the swarm: resolves the domain as a visitor would, and sends an HTTP request to each
+//! address to see whether one of the swarm's proxies answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};

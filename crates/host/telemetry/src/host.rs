@@ -1,4 +1,4 @@
-//! The host's counters, from `/proc`.
+//! Reads the host's CPU, memory, disk and network statistics from `/proc`.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The input and output of monitoring: reads the host's counters, checks the swarm's domains, and sends alerts and
-//! OpenTelemetry data to other systems.
+//! The input and output of monitoring: reads the host's statistics from `/proc`, checks that domains lead to the swarm,
+//! and sends alerts and OpenTelemetry data to other systems.
 //!
 //! Must not know containers or swarms. The modules are independent.
 

@@ -1,5 +1,5 @@
-//! Admission control: every write that a user requests passes `admit`. It checks the caller's role, and hands the
-//! requested write (the intent) to the rules for that kind of object.
+//! Admission control: every write that a user requests passes the function `admit`. This function checks the caller's
+//! role, and then applies the rules for the kind of object that is written.
 
 use skep_model::admin::access::Role;
 use skep_store::{Batch, Change, View};

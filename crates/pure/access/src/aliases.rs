@@ -1,5 +1,5 @@
-//! Finds the network aliases of a service that an operator may have chosen. The routes of other stacks must not rely on
-//! such an alias.
+//! Finds those network aliases of a service that an operator may have chosen. An operator is a user whose role is
+//! limited to some stacks, so the routes of other stacks must not rely on these aliases.
 
 use std::collections::BTreeSet;
 

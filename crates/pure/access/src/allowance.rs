@@ -1,7 +1,7 @@
 //! A rate limit on the audit log for callers who are not admins. The log drops its oldest file when it is full, so a
 //! flood of requests could erase earlier entries.
 //!
-//! Requests beyond the limit are refused. Dropping their lines instead would let a caller act unrecorded.
+//! Requests beyond the limit are refused. If only their log lines were dropped, a caller could act without a record.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Finds the data that backups cannot include, such as anonymous volumes and some bind mounts. Backups cover only data
-//! with a home, which is the node that the swarm has recorded as holding it.
+//! Finds the data that backups cannot include, such as anonymous volumes and some bind mounts.
+//!
+//! Backups cover only data that has a *home*. The home is the node on which the data is, according to the swarm's
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Lists the settings of a Compose service that reach its host, or the other containers there.
+//! Lists the settings of a Compose service that give the service access to its host, or to other containers on that
+//! host.
 
 use std::collections::BTreeMap;
 use std::fmt;

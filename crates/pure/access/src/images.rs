@@ -1,4 +1,5 @@
-//! Decides which image names belong to a stack, and what its operator may do with images.
+//! Decides which image names belong to a stack, and what an operator (a user who is limited to some stacks) may do with
+//! images.
 //!
 //! A stack's images are `skep.internal/STACK/NAME`. No public registry can have that host, because `.internal` is
 //! reserved, so an operator cannot shadow a public image. A stack's name has no slash, so the owner is never in doubt.

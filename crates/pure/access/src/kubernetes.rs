@@ -1,8 +1,8 @@
 //! Authorization for the Kubernetes API: decides what a client may do, from its role in skep and the RBAC roles that
 //! are bound to it.
 //!
-//! This is the first of two checks. A write is then compiled to services, and `admit` checks these services as it does
-//! for an operator.
+//! This is the first of two checks. A write is then compiled to swarm services, and `admit` checks these services by
+//! the rules for operators, the users who are limited to some stacks.
 
 mod roles;
 mod rules;

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Read first: [`admit()`], and `kinds` for the rules of each kind of object. Then `privilege`, the list of settings
-//! that need an admin, and [`Need`], the role of a route.
+//! that need an admin, and [`Need`], the role that an API route requires.
 
 #![forbid(unsafe_code)]
 

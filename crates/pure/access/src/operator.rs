@@ -1,5 +1,5 @@
-//! Decides which objects an operator may touch. An operator is a role that is limited to some stacks, and an object
-//! belongs to the stack that its label names.
+//! Decides which objects an operator may touch. An operator is a user who is limited to some stacks. Each object has a
+//! label that names its stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! Lists the settings of a service that reach outside its stack.
+//! Lists the privileges of a service: the settings that give the service access to something outside its stack.
 //!
-//! A service can be root on its host, or take another stack's data and traffic. An operator keeps the privileges that
-//! an admin gave to a service, and cannot add or widen one. Two privileges are equal only if all settings that decide
-//! their reach are equal.
+//! With such settings, a service can be root on its host, or take another stack's data and traffic. An operator (a user
+//! who is limited to some stacks) may keep the privileges that an admin gave to a service, but may not add or widen a
+//! privilege. Two privileges are equal only if they agree in every setting that affects the access.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,5 +1,7 @@
-//! Removes the values of the proxy's settings from error texts, for callers who are not admins. The URL of a DNS hook
-//! may hold a token, and the hook's output may hold anything.
+//! Hides from non-admins the error texts that could reveal the settings of skep's reverse proxy.
+//!
+//! For example, the settings can name a hook that creates DNS records for ACME challenges. The hook's URL may hold a
+//! token, and its output may hold anything.
 
 use skep_model::monitoring::explain::Explanation;
 use skep_model::routing::certificate::{Certificate, is_public_reason};

@@ -1,4 +1,5 @@
-//! The context in which one write is admitted, with the authorization and audit steps that all kinds of objects share.
+//! The context for checking one write that a user has requested. It also has the authorization and audit steps that all
+//! kinds of objects share.
 
 use skep_model::admin::access::Role;
 use skep_store::{Batch, Change, ObjectKey, Refused, View};

@@ -1,6 +1,6 @@
-//! Reads the URL of a backup target, as restic writes it, with its credentials.
+//! Parses the URL of a backup target, including its credentials. The URL has the syntax that restic uses.
 //!
-//! No error quotes the URL, because a mistaken one may hold a password.
+//! Error messages never quote the URL, because a mistyped URL may contain a password.
 
 use skep_model::data::backup::{Credential, S3Target, SftpTarget, Target};
 use skep_model::error::Invalid;

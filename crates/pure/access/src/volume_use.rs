@@ -1,5 +1,5 @@
-//! Finds the volumes that tasks and services use. In doubt it includes a volume, because the result decides who is
-//! affected by a write.
+//! Finds the volumes that tasks and services use. A volume counts as used in any doubtful case, because the result
+//! decides who is affected by a write.
 
 use std::collections::BTreeSet;
 

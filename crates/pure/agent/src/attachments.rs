@@ -1,5 +1,6 @@
-//! Keeps the swarm's record of this host's network attachments in line with the containers that exist. An attachment is
-//! the address of a plain container (`docker run --network`) on a swarm network.
+//! Keeps the swarm's record of this host's network attachments in line with the containers that exist.
+//!
+//! An attachment is the address of a standalone container (`docker run --network`) on a swarm network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -2,8 +2,11 @@
 //! states that the host reports.
 //!
 //! The caller takes every step that [`Jobs::next_step`] returns, passes the results to [`Jobs::note`], and sends
-//! [`Jobs::report`]. It asks again after each event, when the orders change, and at [`Jobs::wakes_at`]. Times are those
-//! of a monotonic clock. A new daemon starts with no jobs.
+//! [`Jobs::report`] to the leader. The caller asks for steps again after each event, when the orders change, and at
+//! [`Jobs::wakes_at`]. Times are those of a monotonic clock. A new daemon starts with no jobs.
+//!
+//! The diagram shows the steps and events of each kind of job. A *paused* backup freezes the containers that write to
+//! the volume, and a *live* backup lets them run. A *hook* backup saves the output of a command such as `pg_dump`.
 //!
 //! ```text
 //! paused:       Begin -> Prepared -> Freeze -> Frozen -> Capture -> Captured -> Thaw -> Thawed -> Store -> Ended
@@ -11,8 +14,9 @@
 //! other jobs:   Begin -> Ended
 //! ```
 //!
-//! A paused backup gets [`Step::Store`] only if the stage was `Thawing` while the writers were still frozen, and the
-//! freeze held. All hosts of the run were then frozen at one instant.
+//! The leader moves all hosts of a backup run through common stages. A paused backup gets [`Step::Store`] only if the
+//! run reached the stage `Thawing` while this host's containers were still frozen, and the freeze was never broken.
+//! This proves that there was one instant at which the containers on all hosts of the run were frozen.
 
 mod run;
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Computes a host's wanted network configuration (its data plane) from the leader's assignments: overlay networks,
 //! load balancers, DNS names and the routing mesh.
 //!
-//! The plan says which containers are reachable under which name, and which containers get new connections. This module
-//! must not know how links or firewall rules are made. The same assignments give the same plan on every host, except
-//! for the host's own addresses and the first backend of each round robin, which differs so that hosts do not all start
-//! with the same backend.
+//! The resulting plan says which containers are reachable under which name, and which containers get new connections.
+//! This module must not know how links or firewall rules are made.
+//!
+//! The same assignments give the same plan on every host, with two exceptions. Each host has its own addresses. Each
+//! host also starts every round robin at a different backend, to spread the load.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

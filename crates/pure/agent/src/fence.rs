@@ -1,10 +1,12 @@
-//! Computes the deadline of a task with the label `skep.stop-after`: the time until which it may run on a host that no
-//! manager answers.
+//! Computes the deadline of a task with the label `skep.stop-after`. The label limits how long the task may keep
+//! running after its host has lost contact with the managers.
 //!
-//! The time counts from the moment at which the last answered heartbeat was *sent*. The leader cannot have received the
-//! heartbeat earlier, so the leader's own count began no earlier, however long the answer took. The supervisor measures
-//! the time and kills the task, so that the rule holds even if the daemon is paused or dead. The leader's half is
-//! `control::orchestrate::fence`.
+//! The time counts from the moment at which the host *sent* the last heartbeat that was answered. The leader counts
+//! from when it received that heartbeat, so the leader's count never starts before the host's, however long the answer
+//! took.
+//!
+//! The container's supervisor process measures the time and kills the task, so that the limit holds even if the daemon
+//! is paused or dead. The leader's side of this rule is in `control::orchestrate::fence`.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Finds out whether this host has lost all other nodes, and not only the managers.
+//! Finds out whether this host is cut off from all other nodes, or only from the managers.
 //!
-//! It asks the other hosts' kernels, as the leader does (ADR 0009): a connection to the gossip port is accepted or
-//! refused by any host that is reached, whatever its daemon does. It asks only while no leader answers and a task
-//! depends on the result. Times are durations since the host's boot.
+//! The host probes the other nodes by connecting to their gossip port, as the leader does (ADR 0009). The kernel of a
+//! reachable node accepts or refuses the connection, even if that node's daemon is down. The host probes only while no
+//! leader answers and a task depends on the result. Times are durations since the host's boot.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The part of a host's network plan that sends calls between Kubernetes pods through the proxies instead of the
-//! kernel's load balancers.
+//! The part of a host's network configuration that sends calls between Kubernetes pods through skep's reverse proxy,
+//! instead of through the kernel's load balancers.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};

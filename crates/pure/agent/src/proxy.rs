@@ -1,5 +1,5 @@
-//! Finds the addresses that this host's proxy needs: its own address on each overlay, and the addresses of its
-//! backends.
+//! Finds the addresses that skep's reverse proxy on this host needs: the proxy's own address on each overlay network,
+//! and the addresses of its backends.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! Decides the steps by which a node is promoted or demoted. The node first gets a certificate for the new role, then
-//! starts or stops its manager, and then changes its place in Raft.
+//! Decides the steps by which a node changes between worker and manager. The node gets a certificate for the new role,
+//! starts or stops its manager component, and then changes its Raft membership.
 //!
 //! The module also decides when a node's certificate is renewed.
 

@@ -1,5 +1,7 @@
 //! Decides the timing of a worker's session with the leader: when to send a heartbeat, and when to give up a silent
-//! leader. It also checks that an update fits the assignments that this host has.
+//! leader.
+//!
+//! The leader sends changes to this host's assignments incrementally. The module detects when one was missed.
 //!
 //! Times are durations since any fixed moment, on a clock that never jumps.
 

@@ -1,7 +1,7 @@
 //! Delays a `stop-first` task until no earlier container of its slot runs on this host.
 //!
-//! The leader cannot ensure that. It gives up a task whose node is down, and the node may return with the container
-//! still running. So the host checks for itself, from what it runs, and without a time limit.
+//! The leader cannot ensure this by itself. The leader gives up a task whose node is down, but the node may come back
+//! with the task's container still running. So each host checks its own containers, and waits without a time limit.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! Decides what a host does with the volumes that the swarm manages: the next step on its disk, and whether a task may
 //! use a volume (ADR 0027).
 //!
-//! Each function compares the leader's order with the host's own report of its disk. The caller acts only on orders
-//! that a leader has sent to this daemon, never on saved orders that it read from the disk.
+//! The leader sends an *order* for each volume, which says what the host should do with the volume. Each function
+//! compares that order with the host's own report of its disk. The caller acts only on orders that a leader has sent to
+//! this daemon, never on saved orders that it read from the disk.
 
 pub mod fetch;
 mod pace;

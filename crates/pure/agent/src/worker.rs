@@ -1,8 +1,8 @@
-//! Runs the state machines of all tasks on one host. A machine is created when its task is assigned, and dropped when
-//! nothing of the task is left.
+//! [`Worker`] runs the state machines of all tasks on one host. A machine is created when its task is assigned, and
+//! dropped when nothing of the task is left.
 //!
-//! The worker itself decides what concerns several tasks: when a task may start, and when it must give way to its
-//! replacement.
+//! `Worker` itself makes the decisions that concern several tasks: when a task may start, and when it must give way to
+//! its replacement.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! The list of request bodies that the server decodes, and the limit on their contents.
+//! The list of request body types that the server decodes, and the limit on the number of JSON values in a body.
 
 use crate::ConvertError;
 use crate::go_json::decode;

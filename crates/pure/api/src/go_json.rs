@@ -1,8 +1,9 @@
 //! JSON decoder for request bodies that follows the rules of Go's `encoding/json`.
 //!
 //! Go ignores case in the keys of a *struct*, and reads `null` as "leave the zero value". Keys of a *map* (labels,
-//! sysctls) are data and keep their case. serde asks for a struct and for a map by different methods, so this is a
-//! deserializer over a parsed value instead of a rewrite of the value.
+//! sysctls) are data and keep their case. The JSON alone does not show which objects are structs, but serde calls
+//! different methods for structs and for maps. So this module is a serde deserializer, and does not rewrite the JSON
+//! beforehand.
 
 use std::vec::IntoIter;
 

@@ -1,9 +1,9 @@
 //! The JSON types of the Docker Engine API and of skep's own routes: request and response bodies, and their conversion
 //! to and from the crate `model`.
 //!
-//! It decides how a value looks in JSON (names, omitted fields, `null` against `[]`, times, durations), exactly as moby
-//! does, and which parts of a request can be carried out: a field that is not supported is refused
-//! ([`ConvertError::Unserved`]), never dropped. It must not know sockets, routes, the engine or the store.
+//! The crate decides how a value looks in JSON, exactly as moby does: names, omitted fields, `null` or `[]`, times and
+//! durations. The crate also decides which parts of a request skep can carry out. An unsupported field is refused
+//! ([`ConvertError::Unserved`]), and never dropped. The crate must not know sockets, routes, the engine or the store.
 //!
 //! Read first: [`go_json`] (how Go reads JSON), then [`service`]. A service must come back exactly as it was sent, or
 //! every `docker stack deploy` would restart every task.

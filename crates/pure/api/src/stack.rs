@@ -1,5 +1,8 @@
-//! Requests and replies below `/skep/stacks`. The descriptions of stacks are in `skep_model::monitoring::overview`, and
-//! the body of a check, plan or deploy is a `Bundle` of the crate `translate`.
+//! JSON bodies of the routes below `/skep/stacks`.
+//!
+//! Two kinds of bodies are defined elsewhere. The responses that describe stacks are in
+//! `skep_model::monitoring::overview`. A request to check, plan or deploy a stack is a `Bundle` of the crate
+//! `translate`.
 
 use std::collections::BTreeMap;
 

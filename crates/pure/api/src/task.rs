@@ -1,4 +1,4 @@
-//! Tasks as `/tasks` shows them. `docker service ps` and all progress bars read them.
+//! JSON types of the Docker API for tasks (`/tasks`). Clients read them for `docker service ps` and for progress bars.
 
 use serde::{Deserialize, Serialize};
 use skep_model::services::task as model;

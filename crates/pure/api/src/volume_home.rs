@@ -1,5 +1,5 @@
-//! JSON bodies of the requests below `/skep/volumes`, such as moving a volume or promoting one of its copies. They name
-//! a node by its hostname or id.
+//! JSON bodies of the requests below `/skep/volumes`, such as moving a volume or making one of its copies the live
+//! copy. These requests name a node by its hostname or id.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! Tests that every field of Docker's requests is supported, refused, or listed with a reason in `fields.txt`.
 //!
-//! A field counts as served or refused if it changes the result of the request's conversion. For requests that reach
-//! the engine unconverted, `cargo xtask tidy` also checks that some code reads each field.
+//! A field counts as supported or refused if setting it changes the result of converting the request to skep's internal
+//! types. For requests that reach the container engine unconverted, `cargo xtask tidy` also checks that some code reads
+//! each field.
 
 use serde_json::{Value, json};
 use skep_api::body::Body;

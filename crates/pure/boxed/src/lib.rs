@@ -1,8 +1,8 @@
 //! The attribute `#[boxed]`, which makes async functions return boxed futures, to save compile time (ADR 0026).
 //!
-//! It does what the crates async-trait and async-recursion do, but gives all borrowed arguments one lifetime. Those
-//! crates relate several by `where` clauses, and the compiler then proves anew for each function that every type in its
-//! future is `Send`.
+//! The attribute does what the crates async-trait and async-recursion do, but gives all borrowed arguments a single
+//! lifetime. Those crates use several lifetimes, related by `where` clauses. With such clauses, the compiler proves
+//! again for each function that every type in the function's future is `Send`, which is slow.
 
 #![forbid(unsafe_code)]
 

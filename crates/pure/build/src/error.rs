@@ -1,4 +1,4 @@
-//! Errors in a Dockerfile, with the lines that clients mark.
+//! Errors in a Dockerfile. An error has the numbers of the faulty lines, so that a client can highlight those lines.
 
 /// A range of lines, counted from 1.
 pub type Lines = std::ops::RangeInclusive<usize>;

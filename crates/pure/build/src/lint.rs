@@ -1,5 +1,5 @@
-//! Build checks, with Docker's rule names. The rules here need only the text; the planner adds those that need
-//! variables or images.
+//! Docker's build checks, which are lint rules for a Dockerfile, under Docker's rule names. The rules here need only
+//! the Dockerfile's text. The rules that need variables or images are in the planner.
 
 use std::collections::{BTreeMap, BTreeSet};
 

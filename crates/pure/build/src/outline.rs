@@ -1,4 +1,5 @@
-//! Answers to `docker build --call=targets` and `--call=outline`, in the JSON that buildx prints.
+//! Lists a Dockerfile's targets or build arguments for `docker build --call=targets` and `--call=outline`, in the JSON
+//! that buildx prints.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Selects the files that a step reads from a tree: links, wildcards, `--parents` and `--exclude`.
+//! Selects the files that a build step reads from a file tree, such as the build context. Handles symbolic links,
+//! wildcards, `--parents` and `--exclude`.
 //!
 //! Links are resolved here, as if the tree's root were `/`. A [`Tree`] is only asked for paths whose parents are real
 //! directories, so no path leads out of it.

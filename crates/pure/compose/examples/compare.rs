@@ -1,10 +1,11 @@
-//! Compares the loader with Docker Compose, whose path is in `SKEP_COMPOSE_ORACLE`.
+//! Compares skep's Compose file loader with the real Docker Compose, whose path is in `SKEP_COMPOSE_ORACLE`.
 //!
 //! `cargo run -p skep-compose --example compare -- PATH [ANSWERS]`
 //!
 //! `PATH` is a folder or a file of cases (see `tests/loader/case.rs`). In a folder, `projects.json` may list the
-//! projects as `[{"dir": "…", "files": ["…"]}]`; without it, every folder with a Compose file of a default name is
-//! one. Compose's answers are kept in the folder `ANSWERS`, which must be emptied when a project's files change.
+//! projects as `[{"dir": "…", "files": ["…"]}]`; without that file, every folder that has a Compose file with a default
+//! name counts as a project. Docker Compose's output is cached in the folder `ANSWERS`, which must be emptied when a
+//! project's files change.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

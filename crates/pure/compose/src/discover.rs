@@ -1,4 +1,5 @@
-//! Decides what to load, from flags, variables and the files that exist: Compose files, env files, name and profiles.
+//! Chooses a project's Compose files, env files, name and profiles. The choice depends on command-line flags,
+//! environment variables and the files that exist.
 
 use crate::interpolate::substitute;
 use crate::options::Options;

@@ -1,4 +1,4 @@
-//! The steps of a load, in their order.
+//! Runs the steps of loading a Compose project, in their order.
 
 use std::collections::BTreeMap;
 use std::mem::take;

@@ -1,8 +1,9 @@
 //! Merges the Compose files of a project into one tree, the *model*. The model has the long syntax and absolute paths,
 //! but its names and types are not final yet.
 //!
-//! Each document is interpolated, gets what it includes and extends, and is merged into the documents before it. The
-//! result is checked and expanded after every document, as Compose does, so that both refuse the same files.
+//! Each YAML document goes through three steps: its variables are substituted, its `include` and `extends` are
+//! resolved, and it is merged into the documents before it. The result is validated and expanded to the long syntax
+//! after every document. Docker Compose does the same, so that skep and Compose refuse the same files.
 
 use crate::expand::expand;
 use crate::interpolate::interpolate;

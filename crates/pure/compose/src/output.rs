@@ -1,4 +1,4 @@
-//! Prints a project as JSON and as YAML. Both double every `$`, so that the output can be loaded again.
+//! Prints a Compose project as JSON or YAML. Every `$` is written as `$$`, so that the output can be loaded again.
 
 use std::fmt::Write;
 

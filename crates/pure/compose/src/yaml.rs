@@ -1,4 +1,4 @@
-//! Builds trees from the events of the YAML parser, with aliases and `<<` resolved.
+//! Builds a tree of values from the events that the YAML parser emits. Aliases and merge keys (`<<`) are resolved.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,9 @@
-//! A benchmark of the scheduler: measures how long it takes to assign many waiting tasks to many nodes, without
-//! consensus.
+//! A benchmark of the scheduler: measures how long it takes to assign many waiting tasks to many nodes, without Raft.
 //!
-//! `cargo xtask bench scheduler` runs it, and compares the result with swarmkit's recorded times.
+//! The benchmark then marks a tenth of the nodes as down, and measures how long it takes to replace their tasks. It
+//! prints one line of JSON per case.
 //!
-//! Then a tenth of the nodes goes down, and it measures the decision that replaces their tasks.
-//!
-//! Prints one line of JSON per case.
+//! `cargo xtask bench scheduler` runs the benchmark, and compares the results with times recorded for swarmkit.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
-//! The leader's logic for the setting `network.anywhere`, which lets hosts behind NAT join (ADR 0039). It decides what
-//! hosts learn about each other, and which distant hosts get longer timeouts.
+//! The leader's logic for the setting `network.anywhere`, which lets hosts behind NAT join (ADR 0039).
+//!
+//! It decides what hosts learn about each other, and which hosts get longer timeouts because they are far away.
 
 #[cfg(test)]
 pub(crate) mod tests;

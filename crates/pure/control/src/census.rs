@@ -1,9 +1,9 @@
-//! Counts a service's tasks: how many slots the service should have, how many of them run, and whether a new task has
-//! succeeded.
+//! Counts a service's tasks: how many slots the service should have, how many slots have a running task, and whether a
+//! new task has succeeded.
 //!
-//! Updates, deploys, canaries, moves, `explain`, the lists and the Kubernetes API all take these facts from here, so
-//! that they agree. Some facts are in lower crates, because `access` needs them too: [`Service::is_current`],
-//! [`View::is_lost`], [`View::is_up`] and [`skep_model::services::task_end`].
+//! Updates, deploys, canary releases, task moves, `skep explain`, service listings and the Kubernetes API all use these
+//! counts, so that they agree with each other. Some related checks are in lower crates, because the crate `access`
+//! needs them too: [`Service::is_current`], [`View::is_lost`], [`View::is_up`] and [`skep_model::services::task_end`].
 
 mod attempt;
 mod gap;

@@ -2,9 +2,9 @@
 //!
 //! Certificates, failures and keys are in the store, so the next leader continues where this leader stopped.
 //!
-//! The caller asks [`Keeper::decide`] after every change and at `wake_at`, carries out the orders, stores each
-//! [`outcome`], and reports the end of the orders to [`Keeper::finished`]. It also makes the inquiries,
-//! and reports their answers to [`Keeper::answered`].
+//! The caller calls [`Keeper::decide`] after every change of the state, and at the time `wake_at`. The caller then
+//! orders the certificates, stores each [`outcome`], and reports the end of the orders to [`Keeper::finished`]. The
+//! caller also asks the certificate authorities when to renew, and passes their answers to [`Keeper::answered`].
 
 mod held;
 pub mod issuers;

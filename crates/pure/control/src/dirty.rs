@@ -1,5 +1,7 @@
-//! The dirty set: the objects that the leader has to reconcile again. The marks only save work. A reconciler reads the
-//! current state and never an event, so marking everything is always correct.
+//! The dirty set: the objects that the leader has to reconcile again.
+//!
+//! The set exists only to save work. A reconciler reads the current state and never an event, so it is always correct
+//! to mark all objects as dirty.
 
 use std::collections::BTreeSet;
 

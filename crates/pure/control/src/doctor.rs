@@ -1,7 +1,7 @@
 //! Network diagnosis for `skep doctor`.
 //!
-//! It decides which packets the hosts of a swarm have to exchange, what is wrong where they don't arrive, and what to
-//! do about it. It sends no packets itself.
+//! This module decides which test packets the hosts of a swarm have to exchange. For packets that do not arrive, it
+//! names the fault and gives advice. The module sends no packets itself.
 
 mod paths;
 pub mod routine;

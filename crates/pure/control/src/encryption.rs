@@ -1,5 +1,5 @@
 //! Decides when the setting `network.encryption` takes effect. Hosts never see the setting itself: the leader marks
-//! each overlay in their assignments as encrypted.
+//! each overlay network as encrypted when it sends the network to a host.
 
 use skep_model::admin::settings::{NETWORK_ENCRYPTION, Settings};
 use skep_model::networking::encryption::{OverlayEncryption, PUBLIC, is_public};

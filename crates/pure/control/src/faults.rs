@@ -1,7 +1,8 @@
 //! Panic isolation for the leader: a bug that one object triggers must not stop the decisions about all other objects.
 //!
-//! A decision names each [`Part`] that it works on. If it panics, it is made again from the start without that part, so
-//! nothing half planned is written. The cost is one more decision for each bad part, and none otherwise.
+//! A decision names each [`Part`] that it works on, such as one service. If the decision panics, the leader repeats it
+//! from the start without that part, so no half-finished plan is written. Each part that panics costs one more
+//! decision. Without a panic there is no extra work.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

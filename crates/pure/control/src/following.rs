@@ -1,4 +1,5 @@
-//! Decides when the leader polls the git branches that stacks follow, and which commits it tries to deploy (ADR 0034).
+//! For stacks that are deployed automatically from a git branch: decides when the leader polls the branch, and which
+//! commits the leader tries to deploy (ADR 0034).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Keeps tasks from being scheduled while they would start on the wrong data: during a disaster recovery, the rehearsal
-//! of a recovery, or a rollback that restores data.
+//! Keeps tasks from being scheduled while they would start on the wrong data: during a disaster recovery, a recovery
+//! drill, or a rollback that restores data.
 
 use skep_model::STACK_LABEL;
 use skep_model::data::backup::{BackupRun, LOADER_LABEL, Stage};

@@ -1,5 +1,5 @@
-//! The rules of a large swarm (ADR 0042): heartbeats are rarer, and a worker is told only of the nodes that it deals
-//! with.
+//! The rules for a swarm of more than 256 nodes (ADR 0042). Heartbeats are rarer in such a swarm, and each worker is
+//! told only about the nodes that it needs to know.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

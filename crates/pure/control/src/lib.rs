@@ -7,14 +7,15 @@
 //!   Ctx { now, ids } --------+
 //! ```
 //!
-//! It decides which tasks exist, their addresses, ports and nodes, what each node is sent ([`dispatch`]), and what a
-//! user is told about a service that differs from its spec ([`explain()`]). It must not know how changes are agreed on,
-//! what a socket is, or what happened before: a new leader that calls [`tick()`] with everything marked continues
-//! exactly where the last one stopped.
+//! The crate decides which tasks exist, and gives them addresses, ports and nodes. It also decides what each node is
+//! sent ([`dispatch`]), and what a user is told about a service that differs from its spec ([`explain()`]).
+//!
+//! The crate must not depend on consensus, on sockets, or on any memory of earlier decisions. So a new leader continues
+//! exactly where the last leader stopped, by calling [`tick()`] with all objects marked as dirty.
 //!
 //! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `fit` and `schedule` (nodes),
 //! [`volumes`] (data), [`stacks`] (deploys), [`automation`] (load and images).
-//! [`census`] has the facts that they share. [`visits`] judges whether visitors are served.
+//! [`census`] has the task counts that these modules share. [`visits`] judges whether a service answers requests.
 #![forbid(unsafe_code)]
 
 mod ctx;

@@ -1,8 +1,8 @@
 //! Chooses the registry logins for an image at the moment when a node pulls it.
 //!
-//! A task carries the login with which its service was written. That login may have expired since, or a rollback may
-//! have brought an old login back. So a node asks a manager before each pull, and gets only the logins for the images
-//! that it needs.
+//! A task carries the login that was sent when its service was created or updated. That login may have expired since,
+//! or a rollback may have brought an old login back. So a node asks a manager before each pull, and gets only the
+//! logins for the images that it needs.
 
 use skep_access::{stack_of_service, stored_login};
 use skep_model::NodeId;

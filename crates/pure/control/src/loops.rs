@@ -1,7 +1,7 @@
 //! Tracks the health of a manager's background loop: the backoff after an error or panic, and when failures deserve an
 //! alert.
 //!
-//! The loop driver in `node` records the events, and the metrics and alerts read the result.
+//! The crate `node` runs the loops and records their outcomes here. Metrics and alerts read the result.
 
 use std::time::Duration;
 

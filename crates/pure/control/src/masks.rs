@@ -1,5 +1,7 @@
-//! Hides secrets in the reports of hosts before they are stored. Alerts, events and the timeline quote only what is
-//! stored, so this also covers hosts of older releases.
+//! Hides secret values in the hosts' reports before the leader stores the reports.
+//!
+//! Alerts, events and the timeline quote only stored reports. So secrets stay hidden even if a host runs an older
+//! release that does not hide them itself.
 
 use skep_model::NodeId;
 use skep_model::data::backup::JobState;

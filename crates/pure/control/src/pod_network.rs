@@ -1,4 +1,5 @@
-//! Resolves the selectors of Kubernetes' Services and network policies to addresses, for hosts and for the API.
+//! Resolves the selectors of Kubernetes Services and network policies to the addresses of pods. The results are sent to
+//! the hosts, and shown by the Kubernetes API.
 
 mod firewalls;
 mod listed;

@@ -1,4 +1,4 @@
-//! Tracks when [`tick()`](crate::tick()) has to run next, and on what.
+//! Tracks when the leader's reconciliation, [`tick()`](crate::tick()), has to run next, and for which objects.
 
 use std::time::Duration;
 

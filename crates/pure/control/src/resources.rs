@@ -1,9 +1,11 @@
 //! The reconcilers for resources, which are skep's own kinds of objects in the store. One example removes the records
-//! of expired sessions.
+//! of expired dashboard sessions.
 //!
-//! They run when any resource has changed, at the time that they ask for with [`Plan::wake`], and with every full
-//! check. A reconciler never removes a resource that it has changed in the same decision, because a removal must name
-//! the version that the log has given to the resource.
+//! The reconcilers run when any resource has changed, at the times that they request with [`Plan::wake`], and whenever
+//! the leader reconciles everything.
+//!
+//! A reconciler never changes and removes the same resource in one decision. A removal must name the resource's
+//! version, and the version of a changed resource is known only once the change is in the Raft log.
 
 use std::time::Duration;
 

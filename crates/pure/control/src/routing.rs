@@ -1,4 +1,4 @@
-//! Decides for the hosts' proxies which services are routed, on which networks, and on which ports.
+//! Decides which services skep's reverse proxy on each host routes requests to, on which networks, and on which ports.
 
 pub mod containers;
 pub mod external_names;

@@ -1,5 +1,7 @@
-//! A small swarm for tests: a store, nodes that run the agent's task machines over containers that obey at once, and
-//! the leader's `tick` between them. Only the test moves the clock.
+//! A small swarm for tests. It has a store, the leader's `tick`, and nodes that run the agent's real task state
+//! machines.
+//!
+//! The containers are fakes that obey at once. The clock advances only when the test says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,9 +1,10 @@
-//! Decides what the leader writes to the log next, one batch at a time: first the sessions' reports, then the decisions
-//! of [`tick()`](crate::tick()). There is no timer between two batches: while one is being written, the input for the
-//! next one is collected.
+//! Decides what the leader writes to the Raft log next, one batch at a time: first the nodes' reports, then the
+//! decisions of [`tick()`](crate::tick()).
 //!
-//! The daemon and the simulator use it in the same way: they hand in reports, events and results, carry out each
-//! [`Step`], and measure the time.
+//! No timer separates the batches. The input for the next batch is collected while the present batch is being written.
+//!
+//! The daemon and the simulator use this module in the same way: they hand in reports, events and results, carry out
+//! each [`Step`], and measure the time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The kind `PodDisruptionBudget`. A budget's status is computed from the tasks whenever it is read, so it is never out
-//! of date.
+//! The kind `PodDisruptionBudget`. A budget's status is computed from its pods each time a client reads the budget, so
+//! the status is never out of date.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,9 @@
 //!                               --reach--> the objects that may differ --compare--> the changes of one kind
 //! ```
 //!
-//! Recording a step copies a few pointers. A kind's changes are computed when somebody first asks for them.
+//! A *step* is the record of one Raft entry: the snapshots of the state (Views) before and after the entry, and the
+//! store's events. Recording a step only copies a few pointers. The changes to one kind of object are computed from the
+//! step when they are first needed.
 
 mod log;
 mod reach;

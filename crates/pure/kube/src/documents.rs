@@ -1,5 +1,7 @@
-//! Converts between Kubernetes objects and documents, the form in which the store keeps them. An object in this form is
-//! packed, and has no status.
+//! Converts between Kubernetes objects and documents, the form in which the store keeps the objects.
+//!
+//! A document has the object's JSON as bytes. It includes only those parts of the object's status that clients have
+//! written, and not the parts that skep computes.
 
 use serde_json::Value;
 use skep_model::containers::secret::SecretBytes;

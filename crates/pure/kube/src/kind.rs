@@ -1,5 +1,5 @@
-//! `Kind`, the trait that each kind of Kubernetes object implements, and through which the API's verbs read and write
-//! it.
+//! The trait [`Kind`], implemented once for each kind of Kubernetes object. The API's handlers use it to read and write
+//! objects.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,15 +1,19 @@
 //! The Kubernetes compatibility layer: compiles Kubernetes objects to swarm services, and shows the swarm's state as
 //! Kubernetes objects (ADR 0041).
 //!
-//! With it, kubectl and Helm work against a swarm. The crate must not know HTTP types, or how tasks are created and
-//! placed. "The door" in the diagram is the admission control of the crate `access`.
+//! With this layer, kubectl and Helm work against a swarm. The crate must not know HTTP types, or how tasks are created
+//! and placed.
 //!
 //! ```text
-//!   View, Request --verbs::decide--> Intent { documents, services, typed resources } --> the door
-//!   View ---------------get, list--> stored objects with their status, and derived ones
+//!   View, Request --verbs::decide--> Intent { documents, services, typed resources } --> admission control
+//!   View ---------------get, list--> stored objects with their status, and computed objects
 //! ```
 //!
-//! Read first: `kind`, which every kind of object implements, `registry`, which lists them, and [`verbs`].
+//! A `View` is a snapshot of the swarm's state. An `Intent` is a proposed write, which the crate `access` then admits
+//! or refuses. It has the objects' JSON (*documents*), and the services and other records (*typed resources*) that the
+//! objects compile to.
+//!
+//! Read first: `kind`, which every kind of object implements, `registry`, which lists the kinds, and [`verbs`].
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! The networking kinds of Kubernetes: Services, their endpoints, and `NetworkPolicies`. `skep_control::pod_network`
-//! resolves them to addresses for the hosts.
+//! The networking kinds of Kubernetes: Services, their endpoints, and `NetworkPolicies`. Later,
+//! `skep_control::pod_network` resolves the label selectors in these objects to the addresses of pods.
 
 mod allocation;
 mod endpoints;

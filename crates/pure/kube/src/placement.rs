@@ -1,4 +1,5 @@
-//! Compiles the rules for a pod's placement.
+//! Compiles the `PodSpec` fields that say where a pod may run, such as affinities and tolerations, to rules for the
+//! swarm's scheduler.
 
 pub(crate) mod extended;
 mod priorities;

@@ -1,5 +1,7 @@
-//! `LimitRanges` and `ResourceQuotas`. Both are checked when a workload is written, because skep creates the workload's
-//! pods without a further write through the API.
+//! Kubernetes `LimitRanges` and `ResourceQuotas`.
+//!
+//! Kubernetes checks them when a pod is created. skep checks them when a workload such as a Deployment is written,
+//! because the workload's pods are created without any API request.
 
 mod limit_ranges;
 mod pod_specs;

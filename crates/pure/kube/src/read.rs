@@ -1,4 +1,4 @@
-//! Gets and lists objects as clients see them.
+//! Gets and lists Kubernetes objects in the form that API clients receive, including the parts that skep computes.
 
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status, convert};

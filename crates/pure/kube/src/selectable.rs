@@ -1,4 +1,5 @@
-//! The labels and fields by which clients select objects.
+//! Extracts the labels and fields of a Kubernetes object that a request's `labelSelector` and `fieldSelector` can
+//! match.
 
 use serde_json::Value;
 use skep_kubeapi::Resource;

@@ -1,5 +1,5 @@
-//! Lets only admins change the objects on which the TLS of all namespaces and stacks depends, such as a Secret that
-//! serves all routes.
+//! Some Kubernetes objects affect TLS for all namespaces and stacks, such as a Secret with the certificate for all
+//! routes. This module lets only admins change such objects.
 
 use std::collections::BTreeSet;
 

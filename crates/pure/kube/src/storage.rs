@@ -1,8 +1,9 @@
 //! Kubernetes storage: `PersistentVolumeClaims`, `PersistentVolumes` and `StorageClasses`, implemented with skep's
 //! volumes (ADR 0027).
 //!
-//! A pod's template names only the claim (`mounts`). The claim is compiled to a `VolumeClaim` (`claims`, `binding`),
-//! which the leader reads when it places the pod.
+//! A pod's template names only the claim, and not the storage behind it (module `mounts`). The modules `claims` and
+//! `binding` compile the claim to a `VolumeClaim`, a record of where the data is. The swarm's leader reads that record
+//! when it chooses a node for the pod.
 
 mod binding;
 mod claims;

@@ -1,5 +1,7 @@
-//! Handles the Kubernetes verbs that write, such as create, patch and delete. It computes the resulting object, and the
-//! write (the intent) that admission then checks and stores.
+//! Handles the Kubernetes verbs that write, such as create, patch and delete.
+//!
+//! For each request, the module computes the resulting object and an `Intent`, which lists the proposed changes to the
+//! swarm's state. Admission control then checks the `Intent` before it is stored.
 
 mod body;
 mod compile;

@@ -1,4 +1,5 @@
-//! The catalog of the kinds that the API serves. A new kind also needs a line in `scripts/kubernetes/schema.py`.
+//! The catalog of the kinds of objects that skep's Kubernetes API serves. A new kind also needs a line in
+//! `scripts/kubernetes/schema.py`.
 
 mod custom;
 

@@ -1,4 +1,5 @@
-//! Custom resources: their definitions, and what a definition's schema does to an object.
+//! Kubernetes custom resources: reads `CustomResourceDefinitions`, and prunes and validates objects by a definition's
+//! schema.
 
 mod check;
 mod definition;

@@ -1,4 +1,5 @@
-//! Fills in the values that Kubernetes gives to fields that a client has left out. Objects have passed the schema.
+//! Fills in the values that Kubernetes gives to fields that a client has left out. The types of the object's fields
+//! have already been checked.
 
 mod fill;
 mod pods;

@@ -1,7 +1,7 @@
 //! Server-side apply, and the record of which client owns which field (`metadata.managedFields`).
 //!
-//! An apply owns the fields that it names, and fails if it would change another client's. Any other write takes over
-//! the fields that it changes.
+//! A client that applies an object owns the fields that it has set. The apply fails if it would change a field that
+//! another client owns. With any other kind of write, the client takes over the fields that it changes.
 
 mod client_side;
 mod field_set;

@@ -1,4 +1,5 @@
-//! The fields of every kind: their types, how they merge, and their numbers in protobuf.
+//! Describes the fields of every Kubernetes kind: each field's type, how a patch merges the field, and its field number
+//! in protobuf.
 
 mod open;
 pub(crate) mod table;

@@ -1,4 +1,4 @@
-//! Tests of how a request body is decoded, given its defaults and validated.
+//! Tests of the steps that a request body goes through: decoding, filling in defaults, and validation.
 
 mod bodies;
 mod documents;

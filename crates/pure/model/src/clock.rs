@@ -1,11 +1,13 @@
 //! Rules for handling timestamps when a host's clock is wrong, or has been wrong.
 //!
-//! No host knows whether its clock is right, and many have no time service. Two things can be known:
+//! No host knows whether its clock is right, and many hosts have no time service. The rules rest on two things that a
+//! host can know:
 //!
-//! - A stored time that lies in the future comes from another clock than the present one. It holds nothing back, and
-//!   makes nothing recent: [`Timestamp::is_ahead_of`], [`Timestamp::believed`].
-//! - A process knows since when its clock has run without a jump. It deletes by age only at a time that it has seen
-//!   pass: [`removal_time`].
+//! - If the stored time of a past event lies in the future, one of the clocks is or was wrong. The event then counts as
+//!   long ago, so nothing waits because of it: [`Timestamp::is_ahead_of`], [`Timestamp::believed`].
+//! - A process knows since when its clock has run without a jump. If an object's expiry time is earlier than that, the
+//!   clock may have jumped over the expiry time. The process then waits again before it deletes the object:
+//!   [`removal_time`].
 
 use std::time::Duration;
 

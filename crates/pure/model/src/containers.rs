@@ -1,5 +1,5 @@
-//! Containers and what they are made from: their configuration, image references, registry logins, secrets and shipped
-//! files.
+//! Containers and what they are made from: their configuration, image references, registry logins, secrets, and the
+//! project files that a deploy sends to the nodes.
 
 pub mod container;
 pub mod priority;

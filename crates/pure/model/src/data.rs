@@ -1,4 +1,4 @@
-//! The data of services: volumes with their homes and copies, backups, and snapshots.
+//! The data of services: volumes, the nodes that hold them, their copies, and their backups and snapshots.
 
 pub mod backup;
 pub(crate) mod job_state;

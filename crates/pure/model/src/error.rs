@@ -1,4 +1,5 @@
-//! Classes of errors, shared by all crates. `skep-server` derives the HTTP status from them.
+//! The classes of errors that all crates share. `skep-server` derives the HTTP status of a failed request from its
+//! error's class.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {

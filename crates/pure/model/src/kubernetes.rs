@@ -1,7 +1,8 @@
 //! Kubernetes objects in their stored form, which is called a *document* (ADR 0041).
 //!
-//! Only the crate `kube` reads a document's JSON. The leader and the agents read what it was compiled to: services, and
-//! the typed resources of the modules below, which the document owns.
+//! Only the crate `kube` reads a document's JSON. That crate compiles each document to Swarm services and to records
+//! whose types are in this module's submodules. The document owns these services and records. The leader and the nodes'
+//! agents read only the services and records, and never the document.
 
 mod address_range;
 pub mod calls;

@@ -1,8 +1,9 @@
-//! The table of all labels that begin with `skep.`, and the messages about those that are not in it.
+//! The table of all labels that begin with `skep.`, and the messages about `skep.` labels that are missing from the
+//! table.
 //!
-//! A service or node with an unknown label is refused, because a misspelt `skep.network.allow-from` would leave a
-//! service open. A misspelt label of a container opens nothing, so there it only warns. `docs/reference/labels.md` is
-//! made from the table.
+//! A service or node with an unknown `skep.` label is refused, because a misspelt `skep.network.allow-from` would leave
+//! a service open. On a container, a misspelt label opens nothing, so it causes only a warning.
+//! `docs/reference/labels.md` is generated from the table.
 
 use crate::Labels;
 use crate::error::{Invalid, invalid};

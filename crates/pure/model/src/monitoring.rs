@@ -1,4 +1,5 @@
-//! Monitoring: the overview that clients show, the timeline, usage, signals, verdicts, explanations and alerts.
+//! The data types of monitoring: status overviews, the timeline of events, resource usage, abnormal measurements, the
+//! results of test requests to services, `skep explain`, and alerts.
 
 pub mod alerts;
 pub mod explain;

@@ -1,4 +1,5 @@
-//! A macro for enums that are sent as one word, and that keep a word which only a newer release knows.
+//! A macro for enums that are serialized as one word. Such an enum preserves an unknown word, which a newer release may
+//! have sent.
 
 /// Defines an enum with a variant for each word, and the variant `Other` for all other words.
 ///

@@ -1,7 +1,8 @@
-//! Resources: skep's own kinds of replicated state, which share one table (ADR 0024).
+//! Resources: the objects that skep adds to Swarm's replicated state, such as stacks and volumes. The store keeps all
+//! kinds of resources in one table (ADR 0024).
 //!
 //! A resource has a name, a *spec* (what was asked for), a *status* (what its reconciler has achieved), and may have an
-//! owner. [`Body`] lists all kinds. How to add one: `docs/contributing/adding-a-kind.md`.
+//! owner. [`Body`] lists all kinds. How to add a kind: `docs/contributing/adding-a-kind.md`.
 
 pub mod kinds;
 

@@ -1,5 +1,8 @@
-//! The types that a node needs to run its tasks: the leader's assignments and orders about images, the plan of the
-//! kernel's network state, sandboxes, and the handling of failed health checks and of secrets in output.
+//! The types that a node needs to run its tasks.
+//!
+//! They describe the tasks and images that the leader assigns to the node, the wanted network state of the kernel, and
+//! the containers' network namespaces. Two modules also handle failed health checks, and hide secrets in a task's
+//! output.
 
 pub mod assignment;
 pub mod images;

@@ -1,4 +1,5 @@
-//! Describes the backup target, and the backups of each volume and of the swarm's state.
+//! Builds the status that clients show for backups: where they are stored, and the last backups of each volume and of
+//! the swarm's state.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! Lists secrets and configs, with one row for all versions of a name. The configs that hold a stack's shipped files
-//! are left out.
+//! Lists secrets and configs, with one row for all versions of a name. The configs in which a deploy carries files of
+//! the Compose project to the nodes are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Decides the state that lists show for a service. The state is good only if the service runs as the user last asked.
+//! Decides the one-word state, such as `running` or `degraded`, that the CLI and the dashboard show for a service. The
+//! state counts as healthy only if the service runs as the user last asked.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Stops status output from showing healthy states while the swarm has no leader. Without a leader nobody checks sites
-//! or records the end of tasks, so such states may be out of date.
+//! Stops status output from showing healthy states while the swarm has no leader.
+//!
+//! Only a leader sends test requests to services and records the end of tasks, so a stored healthy state may be out of
+//! date.
 
 use skep_model::monitoring::explain::{Explanation, Finding, Topic};
 use skep_model::monitoring::overview::{

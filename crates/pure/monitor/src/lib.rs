@@ -1,8 +1,8 @@
 //! The logic of monitoring: computes what users see of a swarm, such as its overview, the state of its stacks, volumes
 //! and backups, usage, alerts and the timeline.
 //!
-//! The crate does no I/O. It must not know how samples are taken or how alerts are sent, which the crate `observer`
-//! does.
+//! The crate does no I/O, and must not know how samples are taken or how alerts are sent. The crate `observer` takes
+//! the samples and sends the alerts.
 //!
 //! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`signals`], [`alerts`] and [`notices`].
 

@@ -1,4 +1,5 @@
-//! Turns the nodes' samples into current rates and their history.
+//! Turns the nodes' samples of resource usage into current rates, such as CPU use per second, and keeps a history of
+//! these rates.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Lists the running services whose password, allow-list or forward-auth leaves a site open. Such a service is refused
-//! today, but older releases accepted it.
+//! Lists the services whose site is open although their proxy labels ask for a password, an IP allow-list or
+//! forward-auth.
+//!
+//! skep now refuses such labels, but older releases accepted them.
 
 use skep_control::routing::Routing;
 use skep_model::monitoring::alerts::Problems;

@@ -1,7 +1,8 @@
 //! Decides which messages about alerts a manager sends, and when it repeats one that has failed.
 //!
-//! Every manager keeps the alerts up to date, and the leader sends them. The caller runs [`Notifier::step`], sends each
-//! [`Notice`] and reports it to [`Notifier::sent`], and then writes the change of [`Notifier::to_store`].
+//! Every manager keeps the alerts up to date, but only the leader sends messages. The caller runs [`Notifier::step`],
+//! sends each [`Notice`], and reports the result to [`Notifier::sent`]. The caller then writes the change that
+//! [`Notifier::to_store`] returns.
 
 mod consequences;
 mod outages;

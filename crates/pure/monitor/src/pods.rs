@@ -1,4 +1,5 @@
-//! Lists the containers of pods.
+//! Builds the rows in which clients list the containers of pods, which are tasks with several containers, probes or
+//! hooks.
 
 use skep_model::monitoring::overview::{PodContainerRow, Tone};
 use skep_model::services::pod_status::ContainerPhase;

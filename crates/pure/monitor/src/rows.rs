@@ -1,4 +1,4 @@
-//! Small formatting helpers that the status rows of volumes, backups and runs share.
+//! Small formatting helpers for the status rows that clients show for volumes, backups and restores.
 
 use std::time::Duration;
 

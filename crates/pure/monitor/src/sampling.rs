@@ -1,8 +1,9 @@
-//! Decides which nodes a manager asks for usage samples, and when it reads and writes its history of metrics.
+//! Decides which nodes a manager asks for samples of resource usage, and when the manager loads and saves its history
+//! of these metrics.
 //!
 //! Every manager asks every node and keeps its own history, so that a change of leader loses nothing. When a manager
 //! reaches another manager again, it fills the gaps in its own history from the other manager's history. In a large
-//! swarm the workers are asked in turns.
+//! swarm, each round asks only a part of the workers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

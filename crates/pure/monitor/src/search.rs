@@ -1,5 +1,6 @@
-//! Finds objects of every kind by a part of their name, or by the beginning of their id. It reads no value of a
-//! variable, label or secret, so that nobody can guess one.
+//! Finds objects of every kind by a part of their name, or by the beginning of their id.
+//!
+//! The search ignores the values of variables, labels and secrets, so that nobody can use it to guess such a value.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Turns events and lines of the audit log into sentences.
+//! Describes the swarm's events, such as those of `docker events`, and the entries of its audit log in English
+//! sentences.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

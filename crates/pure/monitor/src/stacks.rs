@@ -1,5 +1,8 @@
-//! Describes stacks: their rows in lists, their parts, their history, and the progress of a deploy. Stacks that only
-//! `docker stack deploy` has deployed are included, without revisions.
+//! Describes stacks for status output: their state, their services and volumes, their revisions, and the progress of a
+//! deploy.
+//!
+//! A revision is a saved version of a stack. A stack that was only deployed with `docker stack deploy` has no
+//! revisions, but is described too.
 
 mod detail;
 mod explain;

@@ -1,4 +1,5 @@
-//! Decides what the timeline records, in which words, and who may read it (ADR 0045).
+//! The rules of the timeline, the event history that `skep timeline` shows (ADR 0045). They decide which events are
+//! recorded, how each entry is worded, and who may read it.
 
 mod crashes;
 pub mod entries;

@@ -1,4 +1,5 @@
-//! Sums the hosts' counts of requests for each route, and keeps their history.
+//! Counts the requests to each route of the built-in reverse proxy. It adds up the counts of all hosts, and records the
+//! request rates over time.
 
 use std::collections::BTreeMap;
 

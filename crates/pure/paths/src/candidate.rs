@@ -1,7 +1,8 @@
-//! The health of one possible path to a peer.
+//! The health of one possible network path to another host, either direct or through a relay.
 //!
-//! A path works only after a ping on it was answered, so a recorded message cannot redirect traffic. Failure is counted
-//! in pings, not in time, so a process that was paused gives up no path.
+//! A path counts as working only after a ping on that path was answered, so an attacker cannot redirect traffic by
+//! replaying a message. A path fails after a number of unanswered pings, and not after a timeout. So a daemon that was
+//! paused for a while keeps its paths.
 
 use std::collections::VecDeque;
 use std::net::SocketAddrV4;

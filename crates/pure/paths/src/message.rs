@@ -1,4 +1,5 @@
-//! The wire format of the pings that test a path, and of their answers. Numbers are big-endian.
+//! The wire format of the pings that test a network path between two hosts, and of the answers to these pings. Numbers
+//! are big-endian.
 //!
 //! ```text
 //!   0        flags

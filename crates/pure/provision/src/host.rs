@@ -1,4 +1,4 @@
-//! The facts that the setup collects about a host, and the checks for anything that keeps skep from running there.
+//! The facts that `skep setup` collects about a host, and the checks for anything that keeps skep from running there.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,5 +1,5 @@
-//! Helpers that read Docker's objects as untyped JSON, because a takeover must pass on even the fields that it does not
-//! know.
+//! Helpers that read Docker's objects as untyped JSON. `skep takeover` copies these objects from Docker Swarm to skep,
+//! and must preserve even the fields that skep does not know.
 
 use serde_json::Value;
 

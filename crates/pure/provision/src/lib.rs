@@ -1,8 +1,8 @@
 //! The planning logic of `skep setup`, which installs skep on hosts and joins them, and of `skep takeover`, which
 //! migrates a running Docker Swarm to skep.
 //!
-//! The client (`cli/src/provision/`) starts `skep provision` (`skep/src/provision/`) on each host by SSH, and sends it
-//! the requests of [`protocol`]. Must not know how either reaches a host or a file.
+//! The client (`cli/src/provision/`) starts `skep provision` (`skep/src/provision/`) on each host by SSH, and sends
+//! that process the requests of [`protocol`]. This crate must not know how hosts are reached or files are read.
 //! docs/contributing/adr/0049 has the reasons.
 //!
 //! Read first: [`host`], then [`setup`] or [`takeover`].

@@ -1,7 +1,8 @@
-//! Reads the values of secrets, and the registry logins of services, from the files of a manager of Docker Swarm.
+//! Reads the values of secrets, and the registry logins of services, from the Raft files of a Docker Swarm manager.
+//! Docker's API returns neither.
 //!
-//! Docker's API returns neither. A secret never changes under its id, so it is enough to read every entry, without the
-//! rules of Raft. The numbers are those of protobuf fields in swarmkit and etcd.
+//! The value of a secret never changes, so it is enough to read every log entry, without checking whether Raft has
+//! committed the entry. The numeric constants in this file are protobuf field numbers of swarmkit and etcd.
 
 use std::collections::BTreeMap;
 

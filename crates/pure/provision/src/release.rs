@@ -1,6 +1,7 @@
-//! Chooses the right file of a skep release for a host, and has the scripts that install each kind of file.
+//! Chooses which file of a skep release to install on a host, such as the .deb or the tarball. It also provides the
+//! shell scripts that install each kind of file.
 //!
-//! The scripts run in a folder in which the file has the name of [`Format::staged_name`].
+//! A script expects the release file in its working directory, under the name that [`Format::staged_name`] returns.
 
 use skep_model::nodes::node::normal_architecture;
 

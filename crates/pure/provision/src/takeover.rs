@@ -1,5 +1,5 @@
-//! Plans `skep takeover`: turns a survey of a running Docker Swarm into the requests that create the same objects in
-//! skep.
+//! Plans `skep takeover`, which migrates a running Docker Swarm to skep. It turns a description of the Docker Swarm's
+//! objects into the API requests that create the same objects in skep.
 
 mod back;
 mod images;

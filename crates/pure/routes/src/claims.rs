@@ -1,5 +1,5 @@
-//! Finds the domains and the names that a service's routing labels claim. Two services with the same claim would get
-//! each other's requests.
+//! Finds the domains, and the names of Traefik routers and Traefik services, that a swarm service claims in its labels.
+//! Two swarm services with the same claim would get each other's requests.
 
 use std::collections::BTreeSet;
 

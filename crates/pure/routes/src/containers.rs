@@ -1,4 +1,4 @@
-//! Builds routes from the labels of plain containers (`docker run`), by the rules of Traefik's provider `docker`.
+//! Builds routes from the labels of standalone containers (`docker run`), by the rules of Traefik's provider `docker`.
 
 use std::net::Ipv4Addr;
 

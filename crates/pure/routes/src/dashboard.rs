@@ -1,5 +1,7 @@
-//! Decides which requests go to the dashboard. It may share its port with routers, but never a host name: a page
-//! under the same name could use the dashboard's session.
+//! Decides which requests go to skep's dashboard.
+//!
+//! The dashboard may share its port with the routes of applications, but never a host name. An application's page under
+//! the same host name could use the dashboard's session.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

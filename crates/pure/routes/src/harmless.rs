@@ -1,7 +1,7 @@
 //! The list of Traefik options that skep does not support but can safely ignore.
 //!
-//! A router with such an option is served, with a warning. Any other unknown option closes the router, because it might
-//! be meant to protect the router.
+//! A router with such an option is served, with a warning. A router with any other unknown option serves no requests,
+//! because that option might be meant to restrict access.
 
 use crate::options::Options;
 

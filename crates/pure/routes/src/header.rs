@@ -1,4 +1,4 @@
-//! Names of headers that the `http` crate lacks, and ways to read headers.
+//! Constants for the HTTP header names that the `http` crate lacks, and helpers that read and change headers.
 
 use http::header::AsHeaderName;
 use http::{HeaderMap, HeaderName};

@@ -1,8 +1,8 @@
-//! Finds sites that are open by mistake: a service's labels define a password, an allow-list or a forward-auth, but
-//! some requests do not pass it.
+//! Finds sites that are open by mistake. The service's labels define a *guard* (a password, an allow-list or a
+//! forward-auth), but some requests reach the service without passing that guard.
 //!
-//! The labels say which middlewares are such guards, because a middleware may be deployed after the service that names
-//! it. The compiler decides which router gets a request.
+//! The guards are found in the labels and not in the compiled configuration, because a middleware may be deployed later
+//! than the service that names it. The compiled configuration is used to find which router gets a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
-//! Rewrites a stack's routes for a preview of the stack, which has its own host names. Paths and middlewares stay the
-//! same, so a protected page stays protected.
+//! Rewrites a stack's routes for a preview, which is a temporary copy of the stack, for example for a git branch.
 //!
-//! Labels are copied only if they are known to be harmless. So whatever a branch writes, its routes get no request for
-//! another host, and lead to no other stack.
+//! The preview gets its own host names. Paths and middlewares stay the same, so a protected page stays protected.
+//!
+//! Labels are copied only if they are known to be harmless. So whatever labels the branch has, the preview's routes
+//! receive only requests for the preview's host names, and never lead to another stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The settings of a certificate resolver: an account at an ACME server, and the challenge that proves a name.
+//! The settings of a certificate resolver, which gets TLS certificates by ACME: its account at the ACME server, and the
+//! kind of challenge by which it proves control of a domain.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};

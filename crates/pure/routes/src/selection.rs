@@ -1,5 +1,5 @@
-//! Selects the services that the proxy has to know about. The leader does this at every change of the state, so it must
-//! be cheap and compiles no rule.
+//! Selects the services that the proxy has to know about. The leader repeats this selection at every change of the
+//! state, so the selection must be cheap, and compiles no routing rule.
 
 use http::Uri;
 use skep_model::Labels;

@@ -1,4 +1,5 @@
-//! The settings of `skep settings set proxy.…`, with the names of Traefik's static configuration.
+//! The proxy's settings, which users change with `skep settings set proxy.…`. They are named like the options in
+//! Traefik's static configuration.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};

@@ -1,5 +1,7 @@
-//! Reads a service's automation settings, and derives the effective service that the orchestrators run. For example, an
-//! autoscaled service gets its present replica count.
+//! Reads a service's labels for automation, such as autoscaling and schedules, and derives the *effective service*: the
+//! service as it should run right now.
+//!
+//! For example, the effective service of an autoscaled service has the replica count that autoscaling has chosen.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! Queries about backups in the store: the swarm's backup targets, the backup histories, and the swarm's name in a
-//! target.
+//! Reads what the swarm's state says about backups: where they are stored, each volume's backup policy and past
+//! backups, and whether the swarm is being recovered from a backup.
 
 use skep_model::data::backup::{BackupHistory, BackupTarget, Lineage, Protection, Recovery, TargetSlot};
 use skep_model::data::volume::Volume;

@@ -1,5 +1,7 @@
-//! Encoding of batches and whole stores: MessagePack with named fields after a small header, so that a later version
-//! can add fields and still read what an older one wrote. The header names the [`Format`] that the rest needs.
+//! Encodes batches and whole stores as a small header followed by MessagePack with named fields.
+//!
+//! Because the fields are named, a later release can add fields and still read what an older release wrote. The header
+//! names the [`Format`] that a reader must know to decode the data.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

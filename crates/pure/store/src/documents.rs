@@ -1,4 +1,5 @@
-//! Finds the stored objects of the Kubernetes API.
+//! Finds Kubernetes objects in the swarm's state. An object that is stored for skep's Kubernetes API is called a
+//! *document*.
 
 use skep_model::Labels;
 use skep_model::kubernetes::{Document, ObjectName};

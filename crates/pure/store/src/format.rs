@@ -1,10 +1,14 @@
 //! Versioning of the stored state for rolling upgrades: which release reads which format, and when a new field may be
 //! written.
 //!
-//! Hosts of one swarm may run different releases. An older one would skip a field that it does not know, and its copy
-//! of the state would lack the field for good. So every addition names the [`Format`] that introduced it (`ADDITIONS`),
-//! every batch and snapshot begins with the format that it needs (`needed`), and nothing newer is written before the
-//! hosts that must read it can ([`may_write`]). How to add a field: `docs/contributing/adding-a-field.md`.
+//! Hosts of one swarm may run different releases. An older release would skip a field that it does not know, and its
+//! copy of the state would lack the field for good. Three rules prevent this:
+//!
+//! - Every added field names the [`Format`] that introduced it (`ADDITIONS`).
+//! - Every batch and snapshot begins with the format that is needed to read it (`needed`).
+//! - A format is written only once all hosts that must read it support it ([`may_write`]).
+//!
+//! How to add a field: `docs/contributing/adding-a-field.md`.
 
 mod scan;
 #[cfg(test)]

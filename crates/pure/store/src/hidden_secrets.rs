@@ -1,8 +1,10 @@
-//! Converts between a resource and the hidden secrets in which state format 1 stores it. Released versions of skep read
-//! and write these secrets, so nothing here may change.
+//! Converts between a resource (one of skep's own kinds of objects) and its form in state format 1. That format stores
+//! resources as Swarm secrets that users do not see.
 //!
-//! A *record* is a secret named `skep:KIND:NAME` with the spec as JSON. The proxy's secrets are named
-//! `skep-proxy-PURPOSE-ID` and have their purpose and subject in labels.
+//! Released versions of skep read and write these secrets, so the encoding must not change.
+//!
+//! A *record* is a secret named `skep:KIND:NAME` that holds the resource's spec as JSON. The proxy's secrets are named
+//! `skep-proxy-PURPOSE-ID`, and have their purpose and subject in labels.
 
 use skep_model::admin::access::{Account, EndedSession, SessionKey, Token};
 use skep_model::admin::settings::Settings;

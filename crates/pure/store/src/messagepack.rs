@@ -1,8 +1,8 @@
 //! MessagePack with field names: `rmp_serde` encodes it, and a decoder of our own reads it.
 //!
-//! `rmp_serde`'s own decoder accepts every kind of MessagePack value for every type. This compiles to six kilobytes of
-//! machine code per type, in each crate that decodes it. This decoder accepts only the kind that the type needs: a map
-//! for a struct, a number for a number.
+//! `rmp_serde`'s own decoder accepts every kind of MessagePack value for every type. That flexibility costs six
+//! kilobytes of machine code per type, in each crate that decodes the type. Our decoder is smaller because it accepts
+//! only the kind that the type needs: a map for a struct, a number for a number.
 
 use std::fmt;
 use std::slice::Iter;

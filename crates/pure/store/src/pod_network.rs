@@ -1,4 +1,5 @@
-//! Finds the network of Kubernetes' pods, and the ports of its Services.
+//! Finds the overlay network that all Kubernetes pods share, and the ports that Kubernetes Services publish on every
+//! host.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,8 +1,9 @@
 //! Deduplicates Raft proposals: remembers the proposals that took effect recently, so that a proposal that is sent
 //! twice is applied once.
 //!
-//! The list is bounded and is part of the state, so every manager forgets the same proposal at the same index. A
-//! proposal that is older than the list is refused by [`Request::since`], and never applied on a guess.
+//! The list of remembered proposals is bounded and is part of the replicated state, so every manager forgets the same
+//! proposal at the same log index. A proposal that is older than the list might be a forgotten duplicate.
+//! [`Request::since`] reveals such a proposal, and the store refuses it.
 
 use imbl::OrdMap;
 

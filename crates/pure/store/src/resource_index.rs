@@ -1,4 +1,5 @@
-//! Indexes of the table of resources, so that a write of one object need not look at all others.
+//! Indexes of resources, which are the kinds of objects that skep adds to Docker's. An index by owner, for example,
+//! saves a write from scanning all resources.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Reads the table of resources, and makes the changes that write to it.
+//! Reads resources, which are the kinds of objects that skep adds to Docker's. It also builds the `Change` values that
+//! create, replace and remove a resource.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
-//! Restart counts of slots, and nodes on which a service's tasks failed. Both are stored, because a change of leader
-//! must reset neither a restart policy nor what was learned about a node.
+//! Records how often each replica (slot) of a service was restarted, and on which nodes the service's tasks have
+//! failed.
+//!
+//! Both records are in the replicated state, so that a new leader continues to apply the restart policy and to avoid
+//! those nodes.
 
 use serde::{Deserialize, Serialize};
 use skep_model::services::task::Task;

@@ -1,4 +1,5 @@
-//! Finds a stack's revisions and services.
+//! Queries about a stack in the swarm's state: its revisions (saved versions), its services, its variables and its
+//! registry logins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,9 @@
 //! Versions of secrets and configs, and which version a name without a version number refers to.
 //!
-//! The version in use is not stored. It is the newest one that a service has or is about to get, so it follows every
-//! kind of rollback by itself. A version that a user has just set is in use before any service has it, because
+//! Such a name refers to the *version in use*, which is computed and not stored. The version in use is the newest
+//! version that a service has or is about to get. So the version in use follows every kind of rollback by itself.
+//!
+//! A version that a user has just set counts as in use before any service has it. The reason is that
 //! `docker stack deploy` first sends the new content, and then asks for the id behind the name.
 
 use std::collections::BTreeMap;

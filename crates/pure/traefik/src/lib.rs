@@ -3,7 +3,7 @@
 //! Traefik's flags, variables, labels and files become settings, secrets and certificates. A report names everything
 //! that is not taken over, with the reason.
 //!
-//! It must not know how files are read: [`plan`] asks for each one that it lacks.
+//! This crate must not know how files are read. When [`plan`] needs a file, it asks its caller for that file.
 //!
 //! Read first: [`plan`], then `sources` (what Traefik reads) and [`verify`].
 #![forbid(unsafe_code)]

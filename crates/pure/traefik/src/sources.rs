@@ -1,4 +1,5 @@
-//! Finds the configuration that Traefik reads, by Traefik's own order.
+//! Finds the configuration of a running Traefik in its files, flags and environment variables, with the same precedence
+//! as Traefik itself.
 
 use serde_json::Value;
 use skep_model::Labels;

@@ -1,4 +1,4 @@
-//! Tests of importing a Traefik's flags, configuration files and certificates.
+//! Tests of importing Traefik's flags, configuration files and certificates into skep's proxy.
 
 use super::*;
 

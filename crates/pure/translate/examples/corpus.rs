@@ -1,9 +1,10 @@
-//! Translates a folder of Compose projects, asks admission for a deploy plan of each, and prints the refusals.
+//! Measures how many Compose projects in a folder skep would accept. It translates each project to a stack, plans its
+//! deploy on an empty swarm in memory, and prints the reason for each refusal.
 //!
 //!     cargo run -p skep-translate --example corpus FOLDER
 //!
 //! `FOLDER/projects.json` is a list of `{"dir": …, "files": […]}`. Without it, each folder in `FOLDER` is a project.
-//! It fails unless 98% of the projects that load get a plan.
+//! The program fails unless at least 98% of the projects that load are accepted.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../tests/translate/door.rs"]

@@ -1,4 +1,4 @@
-//! Divides a stack's builds among nodes of different architectures.
+//! Decides which node builds which of a stack's images, for a swarm whose nodes have different CPU architectures.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
-//! Looks up which volume each writable path of a project has had in earlier revisions. A path thereby keeps its volume
-//! when the stack is deployed from another clone, or when the Compose file moves.
+//! Finds the volume that earlier deploys of a stack used for a writable bind mount, such as `./data`. skep turns such a
+//! mount into a volume.
+//!
+//! The mount thereby keeps its volume when the stack is deployed from another git clone, or when the Compose file
+//! moves.
 
 use std::collections::BTreeSet;
 

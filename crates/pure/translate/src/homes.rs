@@ -1,7 +1,8 @@
-//! Adds the labels that keep tasks on the node with their data, because a Compose file assumes a single host.
+//! Adds the service labels that keep tasks on the node with their data, because a Compose file assumes a single host.
 //!
-//! Services already run on the node that holds their named volumes. The labels extend this to the replicas of one
-//! service and to bind mounts: see [`skep_model::data::volume::mounts`].
+//! Even without these labels, a service runs on the node that holds its named volumes. With the labels, all replicas of
+//! the service stay on that node, and a bind-mounted folder also ties the service to the node that holds the folder.
+//! See [`skep_model::data::volume::mounts`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

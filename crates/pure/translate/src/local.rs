@@ -3,12 +3,12 @@
 //!
 //! | the path | becomes |
 //! |---|---|
-//! | exists, and no task can write to it | files that are shipped with the revision |
-//! | may be written, or does not exist | a volume, into which a deploy copies the changed files that are not data |
-//! | is inside such a path | a subpath of that volume |
+//! | exists, and is read-only for all tasks | *shipped files*, which every deploy sends to the nodes |
+//! | is writable, or does not exist | a volume; a deploy copies changed files into it, except the application's data |
+//! | is inside a path that became a volume | a subpath of that volume |
 //!
-//! `paths` finds the volumes, `data` tells data from shipped files, `pack` reads those, and `trees` describes the
-//! result for the deploy's checks.
+//! `paths` chooses the volumes. `data` tells the application's data from shipped files. `pack` reads the shipped files.
+//! `trees` describes the result for the deploy's checks.
 
 mod data;
 mod pack;

@@ -1,4 +1,5 @@
-//! Names of a stack's objects. They are `STACK_name`, as with `docker stack deploy`, wherever a swarm allows that name.
+//! Names the objects of a stack. A name has the form `STACK_name`, as with `docker stack deploy`. If that name would be
+//! invalid or too long, it is adjusted and gets a hash at its end.
 
 use sha2::{Digest as _, Sha256};
 use skep_model::deploys::validate::blob_name as check_blob_name;

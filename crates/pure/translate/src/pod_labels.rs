@@ -1,5 +1,5 @@
-//! Moves a sidecar service's labels to the main service of its pod, so that the sidecar's routes and backups still
-//! work.
+//! Moves the labels of a sidecar, a Compose service that runs inside the tasks of another service, to that other
+//! service. The routes and backups that these labels ask for then still work.
 
 use std::collections::BTreeSet;
 

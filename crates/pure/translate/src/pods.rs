@@ -1,8 +1,10 @@
 //! Joins Compose services into a pod, one task with several containers, when they share a namespace by `network_mode`,
 //! `pid` or `ipc`.
 //!
-//! The service whose namespaces the others join stays, and has the main container. It takes over what belongs to a
-//! whole task: networks, ports, labels and dependencies. The manager moves the containers, once they have their images.
+//! The service whose namespaces the others join is the main service, and provides the pod's main container. The main
+//! service takes over the other services' settings that apply to a whole task: networks, ports, labels and
+//! dependencies. The containers themselves are moved into the pod later, by the manager, after their images are
+//! resolved.
 
 use std::collections::BTreeMap;
 

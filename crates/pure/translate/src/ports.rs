@@ -1,5 +1,5 @@
-//! Translates the Compose key `ports`. A published port answers on every host, but never on more addresses than the
-//! file gives it.
+//! Translates the Compose key `ports`. By default, a published port is open on every host. If the Compose file limits
+//! the port to certain addresses, the port is open only on those addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,5 +1,7 @@
-//! Gives the project of a preview its own variables, secrets, volumes and networks (ADR 0052). `access` changes the
-//! services' labels and ports, and then checks that nothing of another stack is left.
+//! Gives a preview, which is a temporary copy of a stack, its own variables, secrets, volumes and networks (ADR 0052).
+//!
+//! The crate `access` later changes the labels and ports of the preview's services, and checks that the services use
+//! nothing of another stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 

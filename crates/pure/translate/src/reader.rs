@@ -1,5 +1,5 @@
-//! The wrapper through which a translation reads all files. It follows symbolic links itself, so that it can keep them
-//! inside the project and record them.
+//! The wrapper through which the translation of a Compose project reads all files. The wrapper resolves symbolic links
+//! itself, to record each link and to keep links from leading out of the project.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
-//! Builds and reads the [`Source`] of a revision: the saved input from which it can be edited and deployed again
-//! without the client's folder.
+//! Builds and reads a [`Source`], the saved input of one deploy of a stack. With the source, the stack can be edited
+//! and deployed again without the client's folder.
 //!
-//! The private part of the source has the options, variables and env files. Secrets, configs and mounted files are
-//! already in the revision, so the source only refers to them.
+//! The deploy's options, variables and env files are kept in the source's field `private`. Secrets, configs and mounted
+//! files are already saved with the deployed version of the stack (its revision), so the source only refers to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

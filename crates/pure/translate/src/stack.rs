@@ -1,4 +1,4 @@
-//! The order of the steps from a project to a stack.
+//! Runs the steps that translate a Compose project to a swarm stack, in their order.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

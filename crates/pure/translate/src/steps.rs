@@ -1,8 +1,9 @@
 //! Translates the Compose key `pre_start`. Each step becomes a migration: a job that runs before the service, with the
 //! service's mounts, networks, secrets and variables.
 //!
-//! A step with `per_replica` is an init container instead. So are the steps after it, which must wait for it, and those
-//! of a service that runs in another's tasks.
+//! A step with `per_replica` becomes an init container instead. All later steps then become init containers too,
+//! because they must wait for that step. The steps of a sidecar, a service that runs in the tasks of another service,
+//! are always init containers.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Escapes `{{` in the values of a Compose file, because nodes expand Go templates in variables, host names and mounts.
 //!
-//! Docker Compose passes `{{ user }}` on unchanged, but a stack file means `{{.Task.Slot}}` as a template. So only an
-//! action that reads a field of the service, the node or the task is left as a template.
+//! Docker Compose passes `{{ user }}` on unchanged, but `docker stack deploy` treats `{{.Task.Slot}}` as a template. To
+//! serve both kinds of files, a `{{…}}` stays a template only if it reads a field of the service, the node or the task.
 
 use std::cell::Cell;
 

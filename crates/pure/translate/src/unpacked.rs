@@ -1,4 +1,5 @@
-//! Presents the files in a bundle, which a client has sent for a deploy, as a file system for the loader.
+//! Presents the files that a client has sent for a deploy (a bundle) as a file system, from which the Compose project
+//! is then loaded.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The request to a daemon's `POST /build` that carries out a [`Build`], from a user's folder or from a commit.
+//! Prepares the `POST /build` request that makes a daemon carry out a [`Build`]. The files for the build come from a
+//! user's folder or from a git commit.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Applies the variables that the swarm stores for a stack to its Compose project (ADR 0051).
 //!
-//! A secret variable is loaded as a placeholder, so that no message or spec can contain its value. At the end the value
-//! is put into secrets, and each container variable that contains the value becomes a secret.
+//! While the project is loaded, a placeholder stands in for each secret variable, so that no message or spec can
+//! contain the value. At the end, the real value replaces the placeholder in the stack's secrets. A container's
+//! environment variable that contains the placeholder is turned into a secret.
 
 use std::collections::BTreeMap;
 

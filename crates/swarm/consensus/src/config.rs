@@ -1,13 +1,14 @@
 //! Configuration of one manager's consensus. Every default is a named constant.
 //!
-//! Followers notice a dead leader after [`ELECTION_MIN`] to [`ELECTION_MAX`] of silence. If a machine runs late, it
-//! waits longer by its recent lateness, up to [`ELECTION_STRETCH_MAX`] (`patience.rs`); there is nothing to configure.
-//! A follower that wakes late does no harm by itself. It asks first whether anybody would vote for it (pre-vote), and
-//! no manager would that has heard the leader within the lease, which is half of [`ELECTION_MAX`].
+//! A follower takes the leader for dead after a silence of [`ELECTION_MIN`] to [`ELECTION_MAX`]. On an overloaded
+//! machine, where timers fire late, the follower automatically adds that delay to its timeout, up to
+//! [`ELECTION_STRETCH_MAX`] (`patience.rs`).
 //!
-//! If the round trip between managers, or a flush of their disks, takes close to a hundred milliseconds, give all of
-//! them a longer [`Timing`]: a candidate waits for votes no longer than the shortest random delay, [`ELECTION_MIN`]
-//! minus the lease.
+//! One follower that times out by mistake does no harm, because it first asks whether the other managers would vote for
+//! it (pre-vote). A manager refuses if it has heard the leader within the *lease*, which is half of [`ELECTION_MAX`].
+//!
+//! Give all managers a longer [`Timing`] if the round trip between managers, or a disk flush, takes close to a hundred
+//! milliseconds. The reason is that a candidate waits only briefly for votes: for [`ELECTION_MIN`] minus the lease.
 
 use std::fmt;
 use std::path::PathBuf;

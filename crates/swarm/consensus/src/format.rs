@@ -1,5 +1,5 @@
-//! Checks during a rolling upgrade that nothing is written in a state format that a host of an older release would
-//! misread.
+//! Guards a rolling upgrade: checks that the swarm's state is written only in a format that the hosts with the older
+//! release can read.
 
 use skep_store::{Format, Needs, Refused, format};
 

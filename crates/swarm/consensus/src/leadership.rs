@@ -1,8 +1,12 @@
-//! Derives [`Leadership`] from openraft's metrics. A leader may decide only after a quorum has confirmed it and
-//! everything in its log is applied, and no longer once no quorum answers. (openraft itself would let it continue.)
+//! Tracks which manager is the Raft leader, and whether this manager may act as the leader. A background loop derives
+//! this [`Leadership`] value from openraft's metrics.
 //!
-//! This task also sends a leader's heartbeats. openraft would check fifty times a second whether one is due; this task
-//! wakes when it is, and never while there are no other members.
+//! An elected manager may act only after a quorum has confirmed its election and it has applied its whole log. The
+//! manager must stop acting when a quorum no longer answers. openraft does not enforce that last rule.
+//!
+//! The same loop sends the leader's heartbeats, to save wake-ups. openraft's own timer checks fifty times a second
+//! whether a heartbeat is due. This loop wakes only when a heartbeat is due, and sends none in a swarm with one
+//! manager.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Locks without poisoning. This crate does not depend on `os`, which has the same function.
+//! Locks a mutex even if it is poisoned. The crate `os` has the same function, but this crate does not depend on `os`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,4 +1,4 @@
-//! Members of the cluster, and its leader.
+//! The types that describe the members of the Raft cluster, which are the swarm's managers, and the current leader.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Outgoing messages: encodes openraft's calls and sends them over the caller's [`Transport`], each with a deadline.
+//! Sends Raft messages to the other managers. It encodes openraft's calls, and sends each with a deadline over the
+//! [`Transport`] that the user of this crate provides.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,14 +1,17 @@
 //! Adaptive Raft timeouts: a follower waits longer before an election, and a leader before it steps down, if the
 //! machine is overloaded or the link loses packets.
 //!
-//! A machine that is not scheduled for half a second receives nothing for that time. The same may hold for its leader,
-//! which often has the same problem (a host that swaps, a paused virtual machine). Therefore a short timer measures
-//! this machine's recent lateness, which is added to the timeout. A link that loses packets is silent now and then
-//! although the leader is alive. Therefore a follower waits at least twice the longest recent silence that this leader
-//! has ended. On a healthy machine and link nothing is added, and never more than [`ELECTION_STRETCH_MAX`].
+//! An overloaded machine, such as a swapping host or a paused virtual machine, may not run for half a second, and
+//! receives nothing in that time. The leader's machine often has the same problem. So this module measures how late a
+//! short timer has recently fired, and adds that delay to the timeout.
 //!
-//! While heartbeats arrive in time there is no election, so openraft's clock is stopped: it would tick fifty times a
-//! second.
+//! A link that loses packets is silent now and then, although the leader is alive. So a follower waits at least twice
+//! as long as the longest recent gap between two messages from the current leader.
+//!
+//! On a healthy machine and link, nothing is added to the timeout. The addition never exceeds [`ELECTION_STRETCH_MAX`].
+//!
+//! While heartbeats arrive in time, no election is needed. This module then stops openraft's timer, which otherwise
+//! wakes the process fifty times a second.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

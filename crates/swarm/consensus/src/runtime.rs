@@ -1,8 +1,9 @@
-//! Async runtime for openraft: tokio, with seeded random numbers and with watch channels that wake waiters in order.
+//! The async runtime for openraft. It is tokio, made deterministic for simulations: random numbers are seeded, and
+//! watch channels wake their waiters in order.
 //!
-//! tokio distributes the waiters of a watch channel over eight lists and picks a list with a random number that cannot
-//! be seeded. With two followers, the leader would then send to either one first. Everything else in tokio's
-//! single-threaded runtime with a paused clock is deterministic.
+//! tokio's own watch channel spreads its waiters over eight lists, and picks a list with a random number that cannot be
+//! seeded. With that channel, the order in which a leader sends to two followers differs from run to run. Everything
+//! else in tokio's single-threaded runtime with a paused clock is deterministic.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,8 +1,10 @@
 //! Snapshot files: `snapshots/<term>-<index>.snap`, with the whole store, its log id and its membership.
 //!
-//! A file has a magic line, then frames of `length || sealed bytes`: first the head, then the store in parts. It is
-//! written under a temporary name, synced and renamed, and the directory is synced; only then are older ones removed.
-//! The frames are sealed with their numbers, so that a truncated, spliced or renamed file does not open.
+//! A file has a magic line, and then frames of `length || encrypted bytes`: first a header, then the store in parts.
+//! Each frame's number is authenticated with the frame, so that a truncated, spliced or renamed file is rejected.
+//!
+//! A new file is written under a temporary name, synced and renamed, and the directory is synced. Only then are the
+//! older snapshots removed.
 
 use std::io;
 use std::path::{Path, PathBuf};

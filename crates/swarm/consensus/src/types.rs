@@ -1,4 +1,5 @@
-//! Type parameters of openraft. They stay in this crate.
+//! The concrete types, such as the node id and the log entry, with which this crate instantiates openraft. No other
+//! crate sees them.
 
 use std::fmt;
 

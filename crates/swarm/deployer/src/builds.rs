@@ -1,4 +1,5 @@
-//! Builds a service's image from a commit, with the request that `skep deploy` would send from a checkout.
+//! Builds a service's image from a git commit. It sends the same `POST /build` request that `skep deploy` would send
+//! from a checkout of that commit.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};

@@ -1,4 +1,5 @@
-//! Packs the folders of a build from a commit into one tar archive, without the files that `.dockerignore` excludes.
+//! Packs the context of an image build into one tar archive. The files come from a git commit, and those that
+//! `.dockerignore` excludes are left out.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};

@@ -1,4 +1,5 @@
-//! The leader's loop that polls the git branches which stacks follow, and deploys their new commits.
+//! The leader's loop for stacks that are deployed automatically from git: it polls each stack's branch, and deploys new
+//! commits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Writes the status of a followed branch.
+//! Records in the swarm's state the status of a stack that is deployed automatically from a git branch.
 
 use skep_control::following::followed;
 use skep_model::deploys::stack::git::{GitSource, GitStatus};

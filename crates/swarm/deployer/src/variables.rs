@@ -1,4 +1,5 @@
-//! Makes the deploy that changes a stack's variables, from the files of its present revision.
+//! Prepares a new deploy of a stack when a user changes the stack's variables (`skep env`). The deploy reuses the
+//! Compose files of the stack's current revision.
 
 use skep_access::{Deployment, origin_of_change, stack_basis};
 use skep_compose::Problem;

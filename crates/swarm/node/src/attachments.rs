@@ -1,7 +1,8 @@
-//! Attachments to swarm networks of containers that are not tasks (`docker run --network`), on any node.
+//! Attaches standalone containers (`docker run --network`) to swarm networks, on any node.
 //!
-//! Before such a container starts or is connected, the node asks the leader for an address ([`Member::attach`]); the
-//! network itself comes with the assignments, as for a task. `sandboxes::reconcile` detaches the container.
+//! Before such a container starts or is connected, the node asks the leader for an IP address ([`Member::attach`]). The
+//! leader then sends the network's definition to the node, as it does for a task. `sandboxes::reconcile` detaches the
+//! container.
 
 use std::time::Duration;
 

@@ -1,10 +1,15 @@
 //! The file format of a backup of the swarm's whole state. A running manager writes the file, and a restore makes a new
 //! swarm with one manager from it.
 //!
-//! The first line is a [`Header`] in JSON; the state follows in sealed parts. The seal covers the header, so a file
-//! that was truncated, changed or spliced from two does not open. The state contains the root's key and every secret.
-//! Therefore it is sealed with a passphrase or, where managers are locked, with the unlock key. Without either, the key
-//! is in the header and the seal only detects damage. It must not know where a state comes from or goes to.
+//! The first line is a [`Header`] in JSON. The state follows in encrypted parts. The encryption also authenticates the
+//! header, so a file is rejected if it was truncated, changed or spliced together from two backups.
+//!
+//! The state contains the root CA's private key and every secret. So the encryption key comes from a passphrase or, if
+//! autolock is on, from the swarm's unlock key. If there is neither, the encryption key is stored in the header. The
+//! encryption then detects damage, but keeps nothing secret.
+//!
+//! This module only encodes and decodes the file. It must not know where the state comes from or where the file is
+//! stored.
 
 use std::num::NonZeroU32;
 

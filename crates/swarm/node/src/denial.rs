@@ -1,4 +1,5 @@
-//! Turns a refusal of `access` into the error that a caller gets.
+//! Converts a refusal by the crate `access`, which decides whether a user's request is allowed, into the `NodeError`
+//! that the user gets.
 
 use skep_access::Denied;
 

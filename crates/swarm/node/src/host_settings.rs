@@ -1,4 +1,5 @@
-//! Carries out the swarm's settings that concern every host: `trusted-ca`, and the switch of the Kubernetes API.
+//! Applies two of the swarm's settings on this host. It trusts the CA certificates in `trusted-ca`, and it opens the
+//! host's kubelet port while the Kubernetes API is switched on.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Fetches the images that the leader orders for stacks, and reports which of them this host has (ADR 0033).
+//! Fetches a stack's images to this host when the leader tells it to, and reports to the leader which of these images
+//! the host has (ADR 0033).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

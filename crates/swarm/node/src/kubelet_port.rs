@@ -1,7 +1,7 @@
 //! The port on which Prometheus and others look for a node's kubelet.
 //!
-//! The host passes each connection on to the Kubernetes API of a manager, where its TLS ends. So a worker has no
-//! certificate for it, and never sees a client's token.
+//! skep runs no kubelet. The host forwards each connection to the Kubernetes API of a manager, and that manager
+//! terminates TLS. So a worker needs no certificate for this port, and never sees a client's token.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -5,7 +5,8 @@
 //! the loop's writes with the Raft term, debounces changes, retries a failed step, and restarts the loop after a panic.
 //! [`LoopStatus`] decides the pauses.
 //!
-//! A panic never ends the daemon: the same state would then end every manager.
+//! A panic in a loop must never end the daemon. Each new leader would panic on the same state, until no manager was
+//! left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;

@@ -1,4 +1,5 @@
-//! This host as a member of the swarm: its identity, its agent, and its manager if it has that role.
+//! `Member`, this host while it belongs to a swarm. It holds the node's identity, the agent that runs its tasks and, if
+//! the node is a manager, the manager's components.
 
 mod certificate;
 mod departure;

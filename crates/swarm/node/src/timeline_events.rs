@@ -1,4 +1,5 @@
-//! The queue that carries a manager's events, such as state changes and build output, to its timeline.
+//! The queue that carries a manager's events, such as state changes and build output, to the loop that records them for
+//! `skep timeline`.
 
 use std::sync::{Arc, Mutex};
 

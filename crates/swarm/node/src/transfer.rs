@@ -1,8 +1,8 @@
-//! Reads and writes the files when a volume is imported, exported or copied. A manager asks this host for the work,
-//! after the crate `access` has allowed it.
+//! Reads and writes a volume's files on this host when a user imports, exports or copies the volume. A manager asks
+//! this host to do so, after the crate `access` has allowed the user's request.
 //!
 //! New files are first *staged*: they are written to a scratch folder, synced, and kept as a copy that no container can
-//! reach. The leader's order then puts that copy in the volume's place, as after a restore.
+//! reach. The leader then tells this host to put that copy in the volume's place, as it does after a restore.
 
 mod moment;
 mod reserve;

@@ -1,4 +1,5 @@
-//! Keeps the signals and alerts up to date, and sends the messages that [`skep_monitor::notices`] decides on.
+//! Keeps the health signals, such as a service's share of failed requests, and the alerts up to date. It sends the
+//! alert messages that [`skep_monitor::notices`] decides on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

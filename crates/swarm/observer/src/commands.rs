@@ -1,4 +1,5 @@
-//! The leader's loop that runs scheduled commands in tasks, as [`skep_control::automation::commands`] decides.
+//! The leader's loop that runs users' scheduled commands inside the containers of services.
+//! [`skep_control::automation::commands`] decides when each command runs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,9 @@
 //! The monitoring loops that run on every manager: they collect usage metrics, keep the timeline of events, and send
 //! alerts.
 //!
-//! On the leader they also check the sites, save the output of scheduled runs, and start scheduled commands. The crate
-//! only does the I/O for what `monitor` and `control` decide. It must not know API routes or roles.
+//! On the leader, the loops also send test requests to services, save the output of scheduled runs, and start scheduled
+//! commands. This crate only does the I/O; the crates `monitor` and `control` make the decisions. It must not know API
+//! routes or user roles.
 //!
 //! Read first: [`Observer`], then `sampler` and `alerts`.
 

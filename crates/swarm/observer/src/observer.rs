@@ -1,4 +1,5 @@
-//! This manager's usage samples, alerts and timeline. The loops write them, and the API reads them.
+//! `Observer`, this manager's monitoring data: samples of resource usage, alerts, and the event history (`skep
+//! timeline`). This crate's background loops write the data, and the API reads it.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

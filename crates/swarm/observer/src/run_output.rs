@@ -1,5 +1,7 @@
-//! The leader's loop that saves the last output of each scheduled run in the service's run history. The task's own log
-//! is deleted with its container, by default after five more runs.
+//! The leader's loop that saves the last lines of output from each run of a service that runs on a schedule.
+//!
+//! The lines go into the service's history of runs. They would otherwise be lost, because a run's log is deleted with
+//! its container, by default after five more runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Takes the samples that [`skep_monitor::sampling`] decides on, and keeps their history in a file.
+//! Collects samples of resource usage from the nodes, and keeps the history of these samples in a file.
+//! [`skep_monitor::sampling`] decides which nodes to ask.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -1,4 +1,5 @@
-//! Writes what happens to the timeline, and copies the timeline to the other managers (ADR 0045).
+//! Records the swarm's events in the timeline, which is the event history that `skep timeline` shows, and copies the
+//! timeline to the other managers (ADR 0045).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The timeline on disk: a file of JSON lines for each day in UTC, which only grows. All calls block.
+//! Stores the swarm's event history (`skep timeline`) on disk, in one append-only file of JSON lines for each UTC day.
+//! All calls block.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};

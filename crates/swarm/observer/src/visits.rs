@@ -1,5 +1,5 @@
-//! The leader's loop for site checks: sends the requests that [`skep_control::visits`] asks for, and stores the
-//! verdicts.
+//! The leader's loop that tests whether services work, by requesting their pages as a visitor would. It sends the
+//! requests that [`skep_control::visits`] asks for, and stores the results.
 
 use std::sync::Arc;
 use std::time::Duration;

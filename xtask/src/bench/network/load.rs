@@ -1,4 +1,5 @@
-//! Servers and clients in network namespaces, and the processor time that they use.
+//! Generates the load for the network benchmarks: runs servers and clients, such as nginx and wrk, in network
+//! namespaces, and measures the CPU time that they use.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -1,7 +1,7 @@
 //! Time until every host knows of a change: a new task, a removed task, a dead host, a host that is reachable again.
 //!
-//! The resolver in a container of every host is queried. A host updates its balancers first, then its mesh, then the
-//! names.
+//! The benchmark queries DNS in a container on every host. A host updates its DNS names last, after its load balancers
+//! and its routing mesh. So a correct DNS answer shows that the host has applied the whole change.
 
 use std::path::Path;
 use std::process::{Child, Stdio};

@@ -1,8 +1,14 @@
-//! The application behind the proxy in tests. It speaks HTTP/1.1 and HTTP/2 on port 80, and answers with the request.
-//! An upgraded connection, and any on port 7, gets its own bytes back.
+//! The web application that the tests run behind skep's built-in reverse proxy. It speaks HTTP/1.1 and HTTP/2 on port
+//! 80, and answers each request with a description of that request.
 //!
-//! The query may have `status=N`, `wait=MILLISECONDS`, `pad=BYTES`, `header=NAME:VALUE`, `trailer=NAME:VALUE`,
-//! `only=NAME` (others answer 500) and `drop=NAME` (this one closes the connection). It exits at once on SIGTERM.
+//! On port 7, and on an upgraded HTTP connection, the server echoes the bytes that it receives. It exits at once on
+//! SIGTERM.
+//!
+//! A request's query may have `status=N`, `wait=MILLISECONDS`, `pad=BYTES`, `header=NAME:VALUE` and
+//! `trailer=NAME:VALUE`.
+//!
+//! When several of these servers run, each gets a name in the environment variable `NAME`. With `only=NAME` in the
+//! query, every other server answers 500. With `drop=NAME`, the named server closes the connection.
 
 use std::convert::Infallible;
 use std::time::Duration;

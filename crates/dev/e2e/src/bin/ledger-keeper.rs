@@ -1,6 +1,8 @@
-//! The test application of the randomized data-loss tests in `tests/owner/`. It reports its files to the test, and
-//! writes rows when the test asks. Its connection lasts as long as its container, so the test knows which containers
-//! run at the same time.
+//! The program that runs in the containers of the randomized data-loss tests in `tests/owner/`.
+//!
+//! The program connects to the test process. On request, it reports the files in `/data`, or writes a line of text (a
+//! *row*) there. The connection lasts as long as the container, so the test knows which containers run at the same
+//! time.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};

@@ -1,5 +1,5 @@
-//! The simple query protocol of PostgreSQL, without authentication. Unlike `psql`, it gives up on a silent server soon,
-//! and tells exactly which statements were committed.
+//! A minimal PostgreSQL client that uses the simple query protocol, without authentication. Unlike `psql`, it gives up
+//! on a silent server soon, and reports exactly which statements were committed.
 
 use std::io::{Error, Read, Result, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,5 @@
-//! Property test: a random file tree is unchanged after each of the operations that pack or unpack it.
+//! Property test: a random file tree must pass unchanged through the commands that pack or unpack files, such as
+//! `docker cp`, `export`, `save` and `build`.
 
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic as a test may")]
 

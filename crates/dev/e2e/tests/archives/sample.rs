@@ -1,5 +1,7 @@
-//! A random tree, and the comparison of its copies with it. GNU tar packs, unpacks and compares; the attributes that
-//! `tar --compare` ignores are read from the files.
+//! A test fixture: a random file tree, and checks that a copy of the tree equals the original.
+//!
+//! GNU tar packs, unpacks and compares the trees. `tar --compare` ignores some attributes, so the checks read those
+//! attributes from the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

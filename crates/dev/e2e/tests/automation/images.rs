@@ -1,4 +1,4 @@
-//! Tests of automatic image updates, in which a service follows the images that are pushed to a registry.
+//! Tests of automatic image updates: skep updates a service when a new version of its image is pushed to a registry.
 
 use skep_e2e::token::TokenRegistry;
 use skep_e2e::{LATER, Lab, Registry, eventually};

@@ -1,4 +1,5 @@
-//! Tests of autoscaling by requests, including scaling to zero and waking up.
+//! Tests of autoscaling by a service's HTTP traffic. This includes scaling an idle service to zero tasks, and starting
+//! it again when a request arrives.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

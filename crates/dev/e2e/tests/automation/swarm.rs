@@ -1,4 +1,5 @@
-//! A lab on which the files in `examples/automation` are deployed as the stack `app`.
+//! The fixture of the automation tests: a test cluster that deploys Compose files from `examples/automation` as the
+//! stack `app`.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

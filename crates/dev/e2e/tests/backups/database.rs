@@ -1,5 +1,5 @@
-//! Tests that backups of a busy PostgreSQL are consistent. It runs under pgbench, with its data and its write-ahead log
-//! in two volumes.
+//! Tests that backups of a busy PostgreSQL are consistent. pgbench keeps the database busy. The data and the
+//! write-ahead log are in two separate volumes.
 
 use skep_e2e::database::image;
 use skep_e2e::{Following, Lab};

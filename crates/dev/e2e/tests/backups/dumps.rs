@@ -1,5 +1,7 @@
-//! Tests of backup hooks with which a user dumps PostgreSQL and MariaDB, and of hooks that fail or print nothing.
-//! skep's built-in dumps are tested by `scripts/gallery`.
+//! Tests of backup hooks, which are commands that a user has skep run during a backup. The hooks here dump PostgreSQL
+//! and MariaDB, fail, or print nothing.
+//!
+//! skep's built-in database dumps are tested by `scripts/gallery`.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;

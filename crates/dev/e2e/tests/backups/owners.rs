@@ -1,4 +1,5 @@
-//! Tests of two swarms that share a backup target, of one swarm with two targets, and of a change of the recovery key.
+//! Tests of two swarms that store their backups in the same place, of one swarm that uses two such places, and of
+//! changing the password that encrypts the backups (the *recovery key*).
 
 use skep_e2e::Lab;
 

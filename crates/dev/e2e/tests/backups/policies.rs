@@ -1,5 +1,5 @@
-//! Tests that a volume keeps its backup policy through deploys, scaling and the removal of its services, and that a
-//! lost schedule raises an alert.
+//! Tests that a volume keeps its backup schedule and retention through deploys, scaling and the removal of its
+//! services. If a volume's scheduled backups stop, an alert must be raised.
 
 use skep_e2e::Lab;
 

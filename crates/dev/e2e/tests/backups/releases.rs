@@ -1,4 +1,5 @@
-//! Tests of rolling a release back together with its data, from the backup that was made before its migration.
+//! Tests of rolling a stack back to an earlier release together with its data. The data comes from the backup that was
+//! made before the database migration.
 
 use skep_e2e::Lab;
 

@@ -1,4 +1,5 @@
-//! Starts SeaweedFS (S3) and OpenSSH as backup targets on a host of the lab. They end with that host.
+//! Starts SeaweedFS (S3) and OpenSSH (SFTP) on a host of the test cluster, as places to store backups. The servers stop
+//! when that host stops.
 
 use skep_e2e::targets::{ACCESS_KEY, PREPARE_SFTP, S3_PORT, SECRET_KEY, bucket_commands, seaweed_script, sshd_config};
 

@@ -1,5 +1,5 @@
-//! Tests that the backup of a stack on two hosts freezes it at one instant, and that the stack is thawed whatever
-//! happens to a daemon.
+//! Tests the backup of a stack that runs on two hosts. The backup must freeze the containers on both hosts at one
+//! instant, and the containers must be thawed even if a daemon fails.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

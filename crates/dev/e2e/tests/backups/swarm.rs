@@ -1,4 +1,4 @@
-//! The fixture of the backup tests: a lab with a backup target, and helpers that query its snapshots.
+//! The fixture of the backup tests: a test cluster with a place to store backups, and helpers that query the backups.
 
 use std::ops::{Deref, DerefMut};
 

@@ -1,4 +1,5 @@
-//! Tests that each kind of backup target keeps every detail of a volume, and is enough to rebuild the swarm.
+//! Tests each kind of backup target: a folder, SFTP and S3. A restored volume must keep every detail of its files, and
+//! a new swarm must be able to recover a stack from its backups.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

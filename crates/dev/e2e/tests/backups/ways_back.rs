@@ -1,5 +1,7 @@
-//! Tests of returning a volume to an earlier state. Newer data must not be overlooked, and no file may be replaced
-//! while a program has it open.
+//! Tests of returning a volume to an earlier state, from a backup or from an old copy on a node's disk.
+//!
+//! skep must notice when a host has newer data than the backup. It must not replace a file while a program has the file
+//! open.
 
 use skep_e2e::Lab;
 

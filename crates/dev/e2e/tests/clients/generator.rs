@@ -1,4 +1,5 @@
-//! Generates API requests from the variations in `variations.txt`, and sends them, for the comparison with dockerd.
+//! Generates and sends the API requests with which skep is compared to dockerd. The file `variations.txt` lists the
+//! ways in which the requests vary.
 
 use serde_json::{Value, json};
 use skep_e2e::Lab;

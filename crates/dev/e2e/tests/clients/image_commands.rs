@@ -1,7 +1,7 @@
-//! Generates docker commands on images, runs them, and writes down what each has done.
+//! Generates `docker` commands on images, runs the commands, and records the effect of each command.
 //!
-//! Ids differ between daemons, so an image is known by the order of its appearance: `{2}` stands for the id of the
-//! third one, and `{2:short}` for its first 12 digits.
+//! Image ids differ between daemons, so the record numbers the images in the order of their appearance. `{2}` stands
+//! for the id of the third image, and `{2:short}` for the first 12 digits of that id.
 
 use serde_json::Value;
 use skep_e2e::build::Context;

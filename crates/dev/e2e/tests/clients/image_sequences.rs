@@ -1,7 +1,8 @@
-//! Differential test: generated sequences of commands on images end on skep as on dockerd.
+//! Differential test: generated sequences of `docker` commands on images must have the same results on skep and on
+//! dockerd.
 //!
-//! dockerd's results come from `image_sequences.txt`, or from a real one if `SKEP_IMAGES_PEER` names it.
-//! docs/contributing/searching-for-faults.md has the commands.
+//! dockerd's results come from `image_sequences.txt`, or from a real dockerd if `SKEP_IMAGES_PEER` names one.
+//! docs/contributing/searching-for-faults.md says how to run the test.
 
 use skep_e2e::build::Context;
 use skep_e2e::{Lab, busybox_tar};

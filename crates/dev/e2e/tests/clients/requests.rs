@@ -1,7 +1,8 @@
 //! Differential test: skep and dockerd both accept a generated request, or both refuse it with the same status.
 //!
-//! Each variation is sent alone, then in random combinations. dockerd's answers come from `dockerd.txt`, or from a
-//! real one if `SKEP_REQUESTS_PEER` names it. docs/contributing/searching-for-faults.md has the commands.
+//! The file `variations.txt` lists ways to vary a request. Each variation is sent alone, then in random combinations.
+//! dockerd's answers come from `dockerd.txt`, or from a real dockerd if `SKEP_REQUESTS_PEER` names one.
+//! docs/contributing/searching-for-faults.md says how to run the test.
 
 use serde_json::Value;
 use skep_e2e::Lab;

@@ -1,4 +1,5 @@
-//! Tests of stacks that are used through other clients: the stock docker CLI, an operator's token, and SSH.
+//! Tests of managing stacks in other ways than with a local `skep deploy`: with the stock docker CLI, with an API token
+//! that is limited to one stack, and over SSH.
 
 use skep_e2e::shell::Shell;
 

@@ -1,5 +1,5 @@
-//! Tests that a failed deploy leaves the stack as it was, that a deploy does what its plan said, and that a changed
-//! secret replaces only the tasks that use it.
+//! Tests that a failed deploy leaves the stack as it was, that a deploy does what its dry run predicted, and that a
+//! changed secret replaces only the tasks that use it.
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 

@@ -1,4 +1,4 @@
-//! Tests of stacks that follow a branch of a repository that the test makes and serves.
+//! Tests of stacks that skep deploys automatically from a git branch. Each test creates and serves its own repository.
 
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;

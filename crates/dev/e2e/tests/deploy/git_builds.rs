@@ -1,4 +1,5 @@
-//! Tests of stacks that follow a git branch whose commits must be built, in a repository that has other projects too.
+//! Tests of stacks that skep builds and deploys automatically from a git branch. The repository also contains other
+//! projects.
 
 use crate::deploy::git::{api, commit, serve, tried};
 use crate::deploy::project::{DEPLOY, Project, has, swarm};

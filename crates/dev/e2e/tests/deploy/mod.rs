@@ -1,4 +1,5 @@
-//! Tests of `skep deploy`, which runs Compose files on a swarm. Docker has no such command. Read first: `project`.
+//! Tests of `skep deploy`, which runs Compose files on a swarm. Docker has no such command. Read the fixture in
+//! `project` first.
 
 mod clients;
 mod data;

@@ -1,4 +1,4 @@
-//! Tests that the tasks which a deploy replaces first answer their open requests and finish their jobs.
+//! Tests that an old task can answer its open requests and finish its work when a deploy replaces the task.
 
 use skep_e2e::Following;
 

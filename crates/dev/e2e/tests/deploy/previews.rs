@@ -1,5 +1,5 @@
-//! Tests of previews, which are temporary copies of a stack: from a folder, from CI and from branches. `week` tests a
-//! preview with a real database.
+//! Tests of previews, which are temporary copies of a stack. The previews are made from a folder, from CI and from git
+//! branches. The module `week` tests a preview with a real database.
 
 use super::git::{commit, serve};
 use super::project::{DEPLOY, Project, has, swarm};

@@ -1,4 +1,5 @@
-//! A lab, and folders with Compose files that are deployed on it.
+//! The fixture of the deploy tests: a test cluster, and project folders whose Compose files are deployed on that
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

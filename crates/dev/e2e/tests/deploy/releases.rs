@@ -1,5 +1,5 @@
-//! Tests of releasing a shop with a database and a migration: the order of the steps, the result, and what happens when
-//! the client or the leader dies.
+//! Tests of deploying new versions of a web shop that needs a database migration: the order of the steps, the result,
+//! and what happens when the client or the leading manager dies.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Tests of the templates of `skep new`. busybox stands in for their images, so they are planned, and not run.
+//! Tests of the project templates of `skep new`. busybox stands in for the templates' images, so each deploy is only a
+//! dry run and starts no containers.
 
 use super::project::{Project, has, swarm};
 

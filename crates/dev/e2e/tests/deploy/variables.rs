@@ -1,4 +1,5 @@
-//! Tests of a stack's variables, and of other settings made by hand that a later deploy must not undo.
+//! Tests of the Compose variables that the swarm stores for a stack (`skep env`), and of other settings that a user
+//! makes by command. A later deploy must not undo them.
 
 use super::project::{DEPLOY, Project, has, swarm};
 

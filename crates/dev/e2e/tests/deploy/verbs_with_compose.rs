@@ -1,5 +1,8 @@
-//! Differential test: runs the same command lines with `docker compose` and with `skep`. `SKEP_PROJECT_PEER` names
-//! another engine for Compose.
+//! Differential test: the same command lines must give the same output and exit code with `docker compose` and with
+//! `skep`.
+//!
+//! Compose normally talks to a skep daemon here. Set `SKEP_PROJECT_PEER` to run Compose against another daemon, such as
+//! dockerd.
 
 use skep_e2e::Lab;
 

@@ -1,4 +1,5 @@
-//! Certificates from pebble, the test server of Let's Encrypt, and the kinds of cert-manager and Traefik.
+//! Tests that Kubernetes objects get TLS certificates from pebble, the test server of Let's Encrypt. The objects
+//! include the custom resources of cert-manager and Traefik.
 
 use serde_json::json;
 use skep_e2e::Following;

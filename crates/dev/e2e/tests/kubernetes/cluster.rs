@@ -1,4 +1,5 @@
-//! A swarm that serves the Kubernetes API, or a real Kubernetes in its place, and the clients that talk to it.
+//! The fixture of the Kubernetes tests: a swarm that serves the Kubernetes API, and clients for that API. A real
+//! Kubernetes can take the place of the swarm.
 
 use std::io::Write;
 use std::ops::Deref;

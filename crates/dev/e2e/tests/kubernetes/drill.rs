@@ -1,5 +1,6 @@
-//! Disaster recovery test: a shop on Kubernetes objects is restored on one empty host. This is done as a rehearsal
-//! while production runs, and after the loss of all hosts.
+//! Disaster recovery test: a web shop that is defined by Kubernetes objects is restored on one empty host.
+//!
+//! The test restores the shop as a rehearsal while production runs, and again after all production hosts are lost.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;

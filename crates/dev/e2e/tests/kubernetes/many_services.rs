@@ -1,5 +1,5 @@
-//! Tests of pods on a network with so many Services that skep balances it with shared nftables maps instead of a chain
-//! for each Service.
+//! Tests of pods on a network with very many Services. On such a network, skep balances connections with shared
+//! nftables maps instead of one chain for each Service.
 
 use serde_json::json;
 

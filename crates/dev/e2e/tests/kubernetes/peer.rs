@@ -1,6 +1,7 @@
-//! Generated patches and applies must give the same objects and field owners as on a real kube-apiserver.
+//! Differential test: generated sequences of patch and apply requests must give the same objects and field owners on
+//! skep and on a real kube-apiserver.
 //!
-//! `SKEP_PEER_SEEDS=100..200` tries other histories.
+//! `SKEP_PEER_SEEDS=100..200` generates the sequences from other seeds.
 
 mod custom;
 mod histories;

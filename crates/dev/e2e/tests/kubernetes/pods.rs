@@ -1,4 +1,5 @@
-//! Tests of pods that depend on their host: pull secrets, host paths, and the restart after a reboot.
+//! Tests of what a Kubernetes pod needs from its host: pulling an image with a pull secret, mounting a `hostPath`, and
+//! starting again after a reboot.
 
 use skep_e2e::{Lab, Registry, busybox_tar};
 

@@ -1,4 +1,4 @@
-//! Tests that alerts arrive on every kind of channel.
+//! Tests that alerts are delivered by webhook, ntfy and email.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,4 @@
-//! Tests of the commands, events and metrics of automation and quotas.
+//! Tests that automation, such as scheduled runs, and resource quotas show up in skep's commands, events and metrics.
 
 use crate::operations::setup::{CREATE, swarm};
 

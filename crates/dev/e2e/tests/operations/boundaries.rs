@@ -1,5 +1,7 @@
-//! Tests that an operator, whose role is limited to a stack, cannot get beyond it indirectly: through existing volumes,
-//! rollbacks, aliases, error messages or the audit log.
+//! Tests that an *operator*, a user whose role is limited to certain stacks, cannot reach beyond those stacks
+//! indirectly.
+//!
+//! The tests try existing volumes, rollbacks, network aliases, error messages and the audit log.
 
 use skep_e2e::shell::Shell;
 

@@ -1,4 +1,5 @@
-//! Runs the tests in `crates/faces/dashboard/browser/`, each file on a swarm of its own.
+//! Runs the dashboard's browser tests (`crates/faces/dashboard/browser/`) in Chromium. Each test file gets a swarm of
+//! its own.
 
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;

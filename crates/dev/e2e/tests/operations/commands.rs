@@ -1,4 +1,4 @@
-//! Tests of `skep top` in a real terminal, and that skep's commands take docker's contexts and formats.
+//! Tests `skep top` in a real terminal. Also tests that skep's commands accept Docker contexts and `--format`.
 
 use skep_e2e::Following;
 use skep_e2e::shell::Shell;

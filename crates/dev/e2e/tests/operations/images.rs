@@ -1,4 +1,5 @@
-//! Tests that operators build, load, tag and remove the images of their own stacks.
+//! Tests that an *operator*, a user whose role is limited to certain stacks, can build, load, tag and remove the images
+//! of only those stacks.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Ran, Registry};

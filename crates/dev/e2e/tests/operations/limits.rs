@@ -1,4 +1,5 @@
-//! Tests of limits on the requests of callers with a role.
+//! Tests of the API's limits for users who have a role, such as the size of a request body and the number of open
+//! streams.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;

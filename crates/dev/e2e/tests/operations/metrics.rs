@@ -1,4 +1,4 @@
-//! Tests of the history of usage, Prometheus and OpenTelemetry.
+//! Tests of the stored history of CPU and memory usage, of scraping by Prometheus, and of exports to OpenTelemetry.
 
 use serde_json::Value;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,4 @@
-//! Tests of the dashboard's port, and signing in there.
+//! Tests of the TCP port on which managers serve the web dashboard, and of signing in through that port.
 
 use skep_e2e::Lab;
 use skep_e2e::shell::Shell;

@@ -1,4 +1,5 @@
-//! Tests of what each role may do, both with a token and through the read-only socket.
+//! Tests of which API requests each user role may make. The requests carry a token, or arrive on `readonly.sock`, a
+//! socket that gives read-only access without a token.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,5 @@
-//! A bucket in memory that serves a new snapshot at once but lists it late, as an eventually consistent store may.
+//! A mock S3 bucket in memory, for storing backups. A new backup snapshot can be read at once, but appears in listings
+//! only after a delay, as in an eventually consistent store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};

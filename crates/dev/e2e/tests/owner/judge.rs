@@ -1,5 +1,5 @@
-//! The test oracle: checks what containers see and what commands print against the six rules of
-//! `docs/reference/databases.md`. It does no I/O.
+//! The oracle of the data-loss test. It checks what containers see and what commands print against the six rules for
+//! data safety in `docs/reference/databases.md`. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

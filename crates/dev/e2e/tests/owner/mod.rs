@@ -1,9 +1,12 @@
-//! Randomized test for data loss. A simulated owner of a swarm takes random everyday actions with the real clients, and
-//! must never lose data by them.
+//! Randomized test for data loss. A simulated owner of a swarm takes random everyday actions with the real clients. No
+//! action may lose data.
 //!
-//! A seed gives a [`story`]: a [`project`] and some [`actions`]. The [`player`] acts it in a [`world`], where every
-//! container reports to the [`witness`], and the [`judge`] holds the reports against the six rules. How to search,
-//! replay and extend: `docs/contributing/the-generated-owner.md`.
+//! A seed generates a test case, called a [`story`], which consists of a [`project`] and some [`actions`]. The
+//! [`player`] carries out the actions on a test cluster, the [`world`]. Every container reports the data that it sees
+//! to the [`witness`]. The [`judge`] checks the reports against the six rules for data safety in
+//! `docs/reference/databases.md`.
+//!
+//! `docs/contributing/the-generated-owner.md` says how to search for failures, replay a case and add actions.
 
 mod actions;
 mod bucket;

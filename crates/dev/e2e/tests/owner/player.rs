@@ -1,5 +1,5 @@
-//! The routines from which the simulated owner's actions are built: deploying, making a risky change, and checking that
-//! all is well.
+//! The basic steps from which the randomized data-loss test builds a simulated user's actions: deploying, making a
+//! risky change, and checking that all is well.
 
 use std::collections::{BTreeMap, BTreeSet};
 

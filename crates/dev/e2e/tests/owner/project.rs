@@ -1,5 +1,5 @@
-//! The project that the simulated owner deploys: services with every kind of mount, written as a Compose file, docker
-//! commands or Kubernetes manifests. This module does no I/O.
+//! The application that the randomized data-loss test deploys: services with every kind of mount, written as a Compose
+//! file, docker commands or Kubernetes manifests. This module does no I/O.
 
 use std::fmt;
 

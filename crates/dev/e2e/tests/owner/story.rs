@@ -1,5 +1,7 @@
-//! A *story* is one random test case: a project and the steps that its owner takes. It is generated from a seed, can be
-//! written as one line, and is shrunk when it fails.
+//! A *story* is one case of the randomized data-loss test: an application, and the actions that a simulated user takes
+//! on it.
+//!
+//! A story is generated from a seed, can be written as one line, and is shrunk when it fails.
 
 use std::fmt;
 use std::str::FromStr;

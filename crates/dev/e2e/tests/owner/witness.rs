@@ -1,7 +1,9 @@
-//! Observes the data that each container sees. It talks to the test program `ledger-keeper` in every container from the
-//! container's start, and passes the findings to the module `judge`.
+//! Observes the data that each container sees during the randomized data-loss test. The module `judge` checks these
+//! observations.
 //!
-//! The connections do not go through skep. So a task that runs for a moment on the wrong copy is noticed too.
+//! Every container runs the test program `ledger-keeper`, which connects to this module when the container starts.
+//! These connections do not go through skep. So the test also notices a task that runs only for a moment on the wrong
+//! copy of a volume.
 
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::os::unix::net::{UnixListener, UnixStream};

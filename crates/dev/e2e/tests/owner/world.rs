@@ -1,5 +1,5 @@
-//! The lab in which a random test case runs: a manager, two workers and a laptop. It runs the simulated owner's
-//! commands, and keeps a transcript of them.
+//! The test cluster of the randomized data-loss test: a manager, two workers and a laptop. This module runs a simulated
+//! user's commands there, and keeps a transcript of the commands.
 
 use std::cell::RefCell;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! Tests of pods while daemons and hosts die.
+//! Tests of pods, which are tasks with several containers, while daemons and hosts die.
 
 use skep_e2e::shell::Shell;
 

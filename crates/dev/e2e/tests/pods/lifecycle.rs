@@ -1,5 +1,5 @@
-//! Tests the start order, restarts, probes and hooks of a task's containers. They are configured by labels, with the
-//! stock docker CLI.
+//! Tests the start order, restarts, probes and lifecycle hooks of a task with several containers. The tests configure
+//! these features through service labels, with the stock docker CLI.
 
 use super::{CREATE, STATES, TEMPLATE, swarm};
 

@@ -1,5 +1,5 @@
-//! Tests of ordering certificates from pebble, the test server of Let's Encrypt. Its name server resolves every name to
-//! the third host.
+//! Tests of ordering certificates from pebble, the test server of Let's Encrypt. pebble uses a name server that
+//! resolves every name to the test cluster's third host.
 
 use skep_e2e::{Following, LATER, eventually};
 

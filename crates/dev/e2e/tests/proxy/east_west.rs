@@ -1,4 +1,5 @@
-//! Tests of calls between services through the proxies.
+//! Tests of HTTP calls from one service to another through skep's built-in proxy, which authorizes, encrypts and
+//! balances the calls.
 
 use skep_e2e::Following;
 

@@ -1,5 +1,5 @@
-//! Tests of when the proxy opens its ports and gives them up, and of how wrong labels and a blocking firewall are
-//! reported.
+//! Tests of when skep's built-in reverse proxy opens and closes its ports. Also tests how skep reports invalid routing
+//! labels, and a firewall that blocks those ports.
 
 use skep_e2e::Following;
 

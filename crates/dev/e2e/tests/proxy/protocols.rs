@@ -1,4 +1,5 @@
-//! Tests of malformed requests, other protocols, balancing, logs and metrics.
+//! Tests the built-in proxy with malformed requests, gRPC, TCP and the PROXY protocol. Also tests the proxy's load
+//! balancing, logs and metrics.
 
 use skep_e2e::Lab;
 

@@ -1,4 +1,4 @@
-//! Tests that traffic goes on while daemons restart, die or are replaced by another build.
+//! Tests that traffic to services keeps flowing while skep daemons restart, die or are upgraded.
 
 use std::io::{Read, Write};
 use std::net::{Ipv6Addr, SocketAddr, TcpStream, UdpSocket};

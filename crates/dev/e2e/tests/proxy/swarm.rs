@@ -1,4 +1,6 @@
-//! A lab with the image `echo` (see `src/bin/echo-server.rs`), whose program is `$SERVER`, and the overlay `net`.
+//! The fixture of the proxy tests: a test cluster with the overlay network `net` and the image `echo`.
+//!
+//! The image runs `src/bin/echo-server.rs`. Test scripts find that program as `$SERVER`.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

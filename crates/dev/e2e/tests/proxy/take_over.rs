@@ -1,4 +1,5 @@
-//! Tests of moving from a real Traefik to the built-in proxy, and of routes from the labels of plain containers.
+//! Tests of moving from a real Traefik to the built-in proxy, and of routes that come from the labels of standalone
+//! containers (`docker run`).
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

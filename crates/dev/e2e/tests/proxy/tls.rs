@@ -1,4 +1,5 @@
-//! Tests of certificates that no ACME server issues, client certificates, and TLS to servers.
+//! Tests of TLS in the built-in proxy without ACME: certificates that the swarm issues or a user supplies, client
+//! certificates, and TLS from the proxy to the backends.
 
 use skep_e2e::Following;
 

@@ -1,4 +1,4 @@
-//! Lab hosts whose program can be replaced.
+//! The fixture of the upgrade tests: hosts on which one build of the skep binary can be replaced by another build.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -1,5 +1,5 @@
-//! Tests that an upgrade keeps accounts, tokens, sessions, settings and certificates. Released builds store them in
-//! hidden secrets and labels.
+//! Tests that an upgrade keeps accounts, tokens, sessions, settings and certificates. Earlier releases of skep store
+//! all of these in hidden secrets and labels.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};

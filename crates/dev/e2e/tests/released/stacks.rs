@@ -1,5 +1,7 @@
-//! Tests that stacks which an earlier release has deployed survive an upgrade. Release 0.2.0 needs special care: it
-//! updated a project's writable folders at every start of a task.
+//! Tests that stacks survive an upgrade from an earlier release of skep.
+//!
+//! Release 0.2.0 needs special care. Whenever a task started, that release updated the task's writable folders from the
+//! project's files.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};

@@ -1,4 +1,4 @@
-//! Tests of the timeline and the logs in a swarm that is being upgraded.
+//! Tests that a swarm's event log (`skep timeline`) keeps a crashed task's last log lines through an upgrade of skep.
 
 use skep_e2e::shell::Shell;
 

@@ -1,5 +1,9 @@
-//! Tests of protections that must not fail open: the password of a site, the resolution of names in a project's folder,
-//! and the tokens of a removed account.
+//! Tests of three protections that must not fail open:
+//!
+//! - A deploy is refused if its labels define a password for a website, but the proxy would not ask for that password.
+//! - In a Compose project's folder, a name such as `web` means the project's own service, not another project's
+//!   container.
+//! - The tokens of a removed account stop working.
 
 use skep_e2e::Following;
 

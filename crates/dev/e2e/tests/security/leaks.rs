@@ -1,7 +1,8 @@
-//! Tests that secrets do not leak. It plants secrets in every possible way, makes the services that use them fail, and
-//! searches everything that roles other than admin can read.
+//! Tests that secrets do not leak. The test stores secrets in every possible way, and makes the services that use the
+//! secrets fail. Then it searches everything that a role other than admin can read.
 //!
-//! The routes are those of `routes.txt`, which a unit test keeps complete, and those of Kubernetes' discovery.
+//! The search covers the API routes in `routes.txt`, and the routes that Kubernetes API discovery lists. A unit test
+//! keeps `routes.txt` complete.
 
 use std::collections::BTreeSet;
 

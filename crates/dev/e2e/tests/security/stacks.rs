@@ -1,5 +1,5 @@
-//! Tests that the operator of one stack cannot get another stack's images, and cannot gain capabilities through a user
-//! namespace.
+//! Tests that a user whose role is limited to one stack cannot get another stack's images, and cannot gain capabilities
+//! through a user namespace.
 
 use skep_e2e::Registry;
 

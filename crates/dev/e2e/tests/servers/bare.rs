@@ -1,4 +1,5 @@
-//! Lab hosts that have only sshd, and a laptop that has only the client. SSH knows the hosts as `server1` and so on.
+//! A test fixture: servers that run only sshd, and a laptop that has only skep's CLI. The laptop reaches the servers
+//! over SSH as `server1`, `server2` and so on.
 
 use std::net::UdpSocket;
 use std::process::Stdio;

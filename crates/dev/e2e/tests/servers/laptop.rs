@@ -1,5 +1,5 @@
-//! Tests of deploys from a laptop through the dashboard's port: signing in, and sending only the files that the manager
-//! lacks.
+//! Tests of deploys from a laptop to a remote swarm, over the port that also serves the web dashboard. They cover
+//! signing in, and uploading only the files that the manager lacks.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Tests of `skep setup`.
+//! Tests of `skep setup`, which installs skep on servers over SSH and joins them into a swarm.
 
 use std::sync::atomic::Ordering;
 

@@ -1,6 +1,7 @@
-//! `skep takeover` of a real dockerd, under a database that takes writes.
+//! Tests of `skep takeover`, which replaces a real dockerd with skep. A database takes writes during the takeover.
 //!
-//! Without IPVS dockerd's mesh passes nothing, so the database publishes its port on its host.
+//! dockerd's routing mesh passes no traffic on a kernel without IPVS, so the database publishes its port directly on
+//! its host.
 
 use skep_e2e::Registry;
 use skep_e2e::database::{Database, image};

@@ -1,4 +1,4 @@
-//! Tests of upkeep from the laptop: reboots, the replacement of a dead server, and the end of a setup.
+//! Tests of server maintenance from a laptop: rebooting the servers, replacing a dead server, and uninstalling skep.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{Following, LATER, eventually};

@@ -1,4 +1,5 @@
-//! Breaks an application in many ways, and tests that `explain`, the lists and the alerts all name the cause.
+//! Breaks an application in many ways, and tests that `skep explain`, the lists of services and the alerts all name the
+//! cause.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

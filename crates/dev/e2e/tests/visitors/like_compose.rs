@@ -1,5 +1,5 @@
-//! Tests that projects which work under Compose also deploy on skep: clusters, programs that exit until their database
-//! answers, and one-shot services.
+//! Tests that projects which work under Compose also deploy on skep. The projects include an etcd cluster, programs
+//! that keep exiting until their database answers, and one-shot services.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

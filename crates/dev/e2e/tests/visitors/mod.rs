@@ -1,5 +1,5 @@
-//! Tests that a service is shown as healthy only if its visitors are served, and that the timeline records what
-//! happened. Read first: `site`.
+//! Tests that a web service is shown as healthy only if it answers its visitors' requests, and that the swarm's event
+//! log records what happened. Read the fixture in `site` first.
 
 mod alerts;
 mod breakages;

@@ -1,5 +1,7 @@
-//! Tests that the old release is stopped only after the new release has served requests, and that a domain has one
-//! owner. There is one test for each way in which the leader learns of a fault. The detailed cases are in
+//! Tests that a deploy stops a service's old version only after the new version has served requests, and that a domain
+//! name belongs to only one stack.
+//!
+//! There is one test for each way in which the leader learns that a new version is faulty. The detailed cases are in
 //! `sim/tests/compose/releases.rs`.
 
 use super::site::{in_time, swarm, visit};

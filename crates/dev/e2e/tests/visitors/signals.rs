@@ -1,5 +1,7 @@
-//! Tests that real measurements, such as the kernel's counters, reach the health signals that skep reports. The rules
-//! for those signals, and faults that develop slowly, are tested in the simulator's `compose::faults`.
+//! Tests that skep detects a service's problems from real measurements, such as the kernel's counters.
+//!
+//! The rules that judge the measurements, and faults that develop slowly, are tested in the simulator's
+//! `compose::faults`.
 
 use skep_e2e::Following;
 use skep_e2e::shell::Shell;

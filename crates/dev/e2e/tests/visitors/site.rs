@@ -1,4 +1,4 @@
-//! A web server whose answers a test can change, and clients for it.
+//! A test fixture: a web server whose responses a test can change, and clients that keep requesting its pages.
 
 use std::time::Duration;
 

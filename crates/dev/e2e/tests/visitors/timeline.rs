@@ -1,4 +1,4 @@
-//! Tests of the timeline and the logs of tasks that are gone.
+//! Tests of the swarm's event log (`skep timeline`), and of reading the logs of tasks that no longer exist.
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 use crate::operations::setup;

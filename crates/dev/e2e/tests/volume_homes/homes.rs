@@ -1,5 +1,5 @@
-//! Tests that a task runs on the node that has its volume's data, or waits for that node. It starts with an empty
-//! volume only at a user's command.
+//! Tests that a task runs on the node that has its volume's data, or waits for that node. The task gets an empty volume
+//! instead only if a user asks for that.
 
 use skep_e2e::{LATER, eventually};
 

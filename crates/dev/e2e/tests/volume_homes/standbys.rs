@@ -1,5 +1,7 @@
-//! Tests of standbys, which are regularly updated copies of volumes on a second node. A standby must always be a
-//! complete earlier state of the volumes that belong together, and take over only when it is allowed to.
+//! Tests of standbys. A standby is a regularly updated copy of a volume on a second node.
+//!
+//! When several volumes are copied together, their standbys must always show one complete earlier state of those
+//! volumes. A standby may replace the original volume automatically only if the standby is recent enough.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,5 @@
-//! The fixture of the volume tests: a lab whose services run on its workers, and helpers that query their volumes.
+//! The fixture of the volume tests: a test cluster that runs services only on its two workers, and helpers that query
+//! those services' volumes.
 
 use std::ops::Deref;
 use std::path::PathBuf;

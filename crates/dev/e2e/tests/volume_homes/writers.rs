@@ -1,5 +1,7 @@
-//! Tests of plain containers that mount a service's volume. Tools may use it, a second server is refused, and on other
-//! hosts the error names the node that has the data.
+//! Tests of standalone containers (`docker run`) that mount a service's volume.
+//!
+//! A one-off tool may use the volume, but a second long-running writer is refused. On a host that lacks the volume's
+//! data, the error names the node that has the data.
 
 use crate::volume_homes::swarm::Swarm;
 

@@ -1,6 +1,8 @@
-//! Model of a replicated log by its guarantees alone: entries on a majority are never lost, a term has one leader, and
-//! a leader without a quorum steps down after its lease. The control plane may rely on these; the model needs a tenth
-//! of the time of the real consensus.
+//! A fast stand-in for the replicated log, which models only the log's guarantees. The model needs a tenth of the time
+//! of the real consensus.
+//!
+//! The control plane may rely on three guarantees: an entry that a majority has stored is never lost, a term has one
+//! leader, and a leader without a quorum steps down when its lease ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! The real consensus, including openraft and redb, in a single-threaded tokio runtime. Its clock is paused while the
-//! rest of the world acts, its disk is a `SimDisk`, and its transport is the world's wires. (ADR 0008 says what is
-//! simulated.)
+//! Runs the real consensus code, including openraft and redb, in a single-threaded tokio runtime.
+//!
+//! The runtime's clock is paused while the rest of the simulation acts. Each manager's disk is a `SimDisk`, and
+//! messages travel over the simulated network. ADR 0008 says what is simulated.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The manifests of the simulated users, and their edits.
+//! The Kubernetes manifests that simulated users apply, and the random edits that the users make to the manifests.
 
 use serde_json::{Value, json};
 use skep_kube::json::Json;

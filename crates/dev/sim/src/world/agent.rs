@@ -1,5 +1,5 @@
-//! Simulates a node's agent loop, which takes the leader's assignments, has the engine carry them out, and reports the
-//! results (modelled on `agent_loop/worker.rs`).
+//! Simulates a node's agent loop (modelled on `agent_loop/worker.rs`). The loop receives the leader's assignments,
+//! starts and stops containers to match, and reports the results.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -1,6 +1,7 @@
-//! Simulates the inputs of automation: clients' load and the hosts' readings of it (modelled on `agent_loop/load.rs`),
-//! and a registry with the leader's loop that polls it (modelled on `deployer/src/image_updates.rs`). Only the
-//! automation runs use them.
+//! Simulates the inputs of autoscaling and automatic image updates. Only the runs in `automation_run` use this module.
+//!
+//! For autoscaling, clients put load on services, and the hosts measure that load (modelled on `agent_loop/load.rs`).
+//! For image updates, the leader polls a simulated registry (modelled on `deployer/src/image_updates.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

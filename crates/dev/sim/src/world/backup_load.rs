@@ -1,4 +1,5 @@
-//! Generates the simulation's random requests and faults for backups, restores and standbys.
+//! Generates the simulation's random requests and faults for backups, restores and standbys. A standby is a volume's
+//! copy on a second node.
 
 use skep_access::Selection;
 use skep_model::data::backup::BackupTarget;

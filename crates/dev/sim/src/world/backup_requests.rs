@@ -1,4 +1,5 @@
-//! Users' requests about backups. The real `admit` decides whether they are valid, and which snapshots they mean.
+//! Simulated users' requests about backups. The real `skep_access::admit` decides whether a request is valid, and which
+//! snapshots the request refers to.
 
 use skep_access::{
     Caller, Denied, Errand, Facts, Intent, Listing, Selection, TargetAddress, TargetContent, TargetRequest,

@@ -1,4 +1,5 @@
-//! The labels with which simulated users ask for backups and standbys.
+//! The service labels with which simulated users ask for backups and for standbys. A standby is a volume's copy on a
+//! second node.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! Simulates the managers' background work apart from tasks: certificates for routes, metric samples, alerts, and the
-//! conversion of the state to a newer format. This work runs in some of the random worlds, and has its own random
-//! number generator.
+//! Simulates the managers' background work that does not concern tasks: ordering TLS certificates, sampling metrics,
+//! sending alerts, and converting the swarm's state to a newer format.
+//!
+//! Only some simulation runs include this work. It has its own random number generator.
 
 mod certificates;
 mod monitoring;

@@ -1,5 +1,5 @@
-//! Simulated dispatcher: drives the leader's side of all sessions ([`skep_control::dispatch::Sessions`]) with simulated
-//! streams.
+//! Simulates the dispatcher, which is the leader's end of the sessions with the nodes' agents. It drives the real
+//! [`skep_control::dispatch::Sessions`] over simulated streams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

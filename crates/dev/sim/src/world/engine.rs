@@ -1,4 +1,5 @@
-//! Simulated engine: containers without a kernel. They take time, fail, exit by themselves, and outlive the daemon.
+//! A simulated container engine. Its containers take time to start and stop, can fail or exit by themselves, and
+//! outlive the daemon.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Faults of hosts, wires, disks, clocks and engines, and their repair.
+//! Injects and repairs the simulation's faults: those of hosts, network links, disks, clocks and container engines.
 
 use std::time::Duration;
 

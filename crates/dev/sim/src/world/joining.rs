@@ -1,5 +1,5 @@
-//! Hosts that leave, are removed and join again (modelled on `skep-node`'s `lifecycle.rs` and `Member::leave`). A host
-//! that joins again is another node.
+//! Simulates hosts that leave the swarm, are removed and join again (modelled on `skep-node`'s `lifecycle.rs` and
+//! `Member::leave`). A host that joins again becomes a new node with a new id.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
-//! Simulated leadership (modelled on `manager/leader.rs`): one value, created on election and dropped with leadership.
-//! One loop writes the agents' reports and the decisions of `control`, one batch of the log at a time.
+//! Simulates the work of the leading manager (modelled on `manager/leader.rs`).
+//!
+//! The leader's state is one value, which is created when a manager is elected and dropped when the manager stops
+//! leading. One loop writes the agents' reports and the decisions of `skep-control` to the replicated log, one batch at
+//! a time.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! The simulated world: hosts, wires, the log, users, and one queue of events. Everything happens because an event is
-//! due. Events with the same time come in the order in which they were planned.
+//! The simulated world: hosts, network links, the replicated log, users, and one queue of events.
+//!
+//! Everything happens because an event is due. Events with the same time come in the order in which they were queued.
 
 mod agent;
 mod automation;

@@ -1,9 +1,10 @@
-//! Containers that are not tasks, on networks of the swarm (`docker run --network`). Their daemons ask the leader for
-//! an address before they start, and later correct the swarm's record of them (modelled on `skep-node`'s `host.rs`,
-//! `attachments.rs` and `manager/attach.rs`).
+//! Simulates standalone containers on networks of the swarm (`docker run --network`).
 //!
-//! A manager answers from its own view, which may be outdated. A view that a quorum confirmed may be outdated as well
-//! by the time of the write. The log makes sure that this does no harm.
+//! Before such a container starts, its daemon asks the leader for an IP address. Later the daemon corrects the swarm's
+//! record of the container. This is modelled on `skep-node`'s `host.rs`, `attachments.rs` and `manager/attach.rs`.
+//!
+//! A manager answers from its own copy of the state, which may be outdated. Even a copy that a quorum has confirmed may
+//! be outdated by the time of the write. The replicated log makes sure that an outdated answer does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,5 +1,8 @@
-//! Simulated pods. The main container is that of [`super::engine`], so the invariants about writers and leases also
-//! judge its restarts in place. The others only start and end.
+//! Simulated pods, each with a main container, an init container and a sidecar.
+//!
+//! The main container is an ordinary container of [`super::engine`]. So the invariants about containers, such as one
+//! writer for each volume, also apply when the main container restarts inside its pod. The init container and the
+//! sidecar only start and end.
 
 use std::time::Duration;
 

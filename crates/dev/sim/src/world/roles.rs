@@ -1,6 +1,8 @@
-//! Changes of managers: promotions, demotions and their unfinished steps, on the leader (modelled on
-//! `manager/roles.rs`) and on the node concerned (modelled on `member.rs`). A manager votes only while its node's
-//! object says so.
+//! Simulates the promotion of workers to managers and the demotion of managers, including changes that are left
+//! unfinished.
+//!
+//! The leader's side is modelled on `manager/roles.rs`, and the side of the changed node on `member.rs`. A manager
+//! votes in Raft only while its node object says that it is a voter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! The agent's session with the leader (modelled on `agent_loop/session.rs`). `skep_agent::search` decides whom it
-//! asks, and `skep_agent::session` when it sends heartbeats and gives up a leader.
+//! Simulates an agent's session with the leader (modelled on `agent_loop/session.rs`).
+//!
+//! `skep_agent::search` decides which managers the agent asks for a session. `skep_agent::session` decides when the
+//! agent sends heartbeats, and when the agent gives up on a silent leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

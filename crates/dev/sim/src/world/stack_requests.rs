@@ -1,5 +1,5 @@
-//! Simulated users' requests about the stack `shop`. The real `admit` makes their revisions, and the real `preview`
-//! their plans.
+//! Simulated users' requests about the stack `shop`. The real `skep_access::admit` turns a request into a new revision
+//! of the stack, and the real `plan_deploy` predicts what the deploy will change.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Simulated storage: what each container writes to, and who else writes there when it starts.
+//! Simulated storage. Records which storage each container writes to, and finds the other containers that write to the
+//! same storage when a container starts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,8 @@
-//! Random load and faults for services' volumes: services that have volumes, requests that make them move to another
-//! node, and faults that are aimed at one moment of a move. Random faults would seldom hit a moment that lasts a few
-//! milliseconds.
+//! Generates random requests and faults for services' volumes. The requests create services with volumes, and move the
+//! volumes to other nodes.
+//!
+//! Each fault is aimed at one moment of a move, because a fault at a random time would seldom hit a moment that lasts a
+//! few milliseconds.
 
 use std::time::Duration;
 

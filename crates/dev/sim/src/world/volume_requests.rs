@@ -1,4 +1,5 @@
-//! Users' requests about a volume. The real `admit` decides whether they are valid, and which copy they mean.
+//! Simulated users' requests about a volume. The real `skep_access::admit` decides whether a request is valid, and
+//! which copy of the volume the request refers to.
 
 use skep_access::{Caller, Facts, Intent, admit};
 use skep_model::Timestamp;

@@ -1,10 +1,13 @@
 //! Simulates how hosts handle services' volumes (modelled on `skep-node`'s `volumes/`). The hosts report their disks,
 //! and take the steps that `skep_agent::volumes` decides.
 //!
-//! `disk` has the folders and their content, `containers` the tasks that write to them, `copying` the rounds of a move,
-//! and `mirroring` those of a standby. `jobs` and its `children` back up to a `target` and restore from it, with the
-//! `freezer`. `records`, `runs` and `replacements` follow the leader's records in the log. All of them report `events`
-//! to the invariants. `blocks` has the copies of replicated volumes.
+//! - `disk` has the volumes' folders and their content, and `containers` has the tasks that write to the folders.
+//! - `copying` moves a volume to another host, and `mirroring` updates a standby (a volume's copy on a second node).
+//! - `jobs` and its `children` back volumes up to a `target` and restore them. `freezer` freezes the writing
+//!   containers.
+//! - `records`, `runs` and `replacements` watch the leader's records in the replicated log.
+//! - `blocks` has the DRBD copies of replicated volumes.
+//! - `events` defines what these modules report to the invariants.
 
 mod blocks;
 mod children;

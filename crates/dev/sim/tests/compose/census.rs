@@ -1,5 +1,5 @@
-//! Tests that all views of a settled swarm agree on a service's tasks and health: the plan, the deploy, the lists,
-//! `explain` and kubectl.
+//! Tests that skep's outputs agree on a service's tasks and health once the swarm has settled. The outputs are a
+//! deploy's plan and result, the lists of services, `skep explain` and kubectl.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -1,6 +1,8 @@
-//! Tests that a deploy is refused if it would start a second database server or separate a mount path from its data,
-//! and that the refusal says how to go on. The lab tests in `deploy::data`, `deploy::databases` and
-//! `volume_homes::undo` follow that advice with real files.
+//! Tests that a deploy is refused if it would start a second database server on the same data, or hide the data at a
+//! mount path. The refusal must tell the user how to proceed.
+//!
+//! The end-to-end tests in `deploy::data`, `deploy::databases` and `volume_homes::undo` try that advice with real
+//! files.
 
 use serde_json::{Value, json};
 use skep_access::{Consent, Denied, Intent, RegistryAuthFrom, Reply, StackRollback};

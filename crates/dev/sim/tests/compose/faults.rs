@@ -1,5 +1,8 @@
-//! Tests the faults that a web shop meets in its first year. Each fault must raise an alert, and `explain` must name
-//! its cause first. The lab tests in `visitors::signals` show that real measurements reach these decisions.
+//! Tests the faults that a web shop meets in its first year. Each fault must raise an alert, and `skep explain` must
+//! name the fault's cause first.
+//!
+//! The measurements here are simulated. The end-to-end tests in `visitors::signals` show that real measurements reach
+//! the same code.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tests that a service keeps its host name, its passwords, the order of its start and its data through restarts and
-//! new releases. `scripts/gallery` shows the same with real programs.
+//! Tests what a service keeps across restarts and deploys: its host name, its database passwords, its data, and
+//! starting after its dependencies. `scripts/gallery` tests the same with real programs.
 
 use std::sync::Arc;
 use std::time::Duration;

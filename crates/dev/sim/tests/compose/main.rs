@@ -1,5 +1,5 @@
-//! Tests that take Compose files through all of skep's decision code, without I/O: the loader, access control, the
-//! plan, the leader, and the texts that users read.
+//! Tests that take Compose files through all of skep's decision code, without I/O: parsing, access control, planning
+//! the deploy, the leader's decisions, and the messages for the user.
 
 mod census;
 mod cost;

@@ -1,6 +1,7 @@
-//! Tests that the old release is stopped only after the new release has served requests. The lab tests in
-//! `visitors::releases` show that the answers of real tasks, their listeners and the proxy's counts reach these
-//! decisions.
+//! Tests that a deploy stops the old release only after the new release has served requests.
+//!
+//! The tasks here are simulated. The end-to-end tests in `visitors::releases` show that the same code gets real inputs:
+//! the tasks' HTTP answers, the tasks' listening ports, and the proxy's request counts.
 
 use std::time::Duration;
 

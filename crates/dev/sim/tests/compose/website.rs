@@ -1,6 +1,7 @@
-//! A test fixture: the swarm in memory, with simulated web servers, their visitors and the leader's checks of both.
+//! A test fixture: a swarm in memory with simulated web servers and visitors. The leader probes the servers, and
+//! watches the status codes that the visitors get.
 //!
-//! The variables of a task of [`IMAGE`] say how it behaves:
+//! The environment variables of a task with the image [`IMAGE`] say how its web server behaves:
 //!
 //! - `PORTS`: where it listens, instead of [`EXPOSED_PORT`];
 //! - `DELAY`: the seconds until it listens;

@@ -1,4 +1,5 @@
-//! `skep backup recover`: starts a recovery, and follows it until the services run.
+//! `skep backup recover`: rebuilds a lost swarm on one host from its backups, and shows the progress until the services
+//! run.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Finds the file that installs skep on a host: in a folder, at a URL, or in this program itself.
+//! Finds the package with which skep is installed on a server. The package comes from a local folder or a URL. If
+//! neither is known, the running `skep` binary itself is installed.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! The SSH connection to one server. It runs `skep provision` there, which answers this client's requests.
+//! The SSH connection to one server that is being set up. The connection runs the helper command `skep provision` on
+//! the server, and that helper answers this client's requests.
 
 use std::io::IsTerminal;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Runs scripts on a host with the user's own `ssh`, so that its configuration, keys and agent count.
+//! Runs scripts on a host with the user's own `ssh` program, so that the user's SSH configuration, keys and agent are
+//! used.
 
 use std::net::Ipv6Addr;
 use std::process::Stdio;

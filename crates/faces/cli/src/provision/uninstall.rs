@@ -1,4 +1,4 @@
-//! `skep setup --uninstall`: undoes a setup, and keeps the data.
+//! `skep setup --uninstall`: removes skep from servers, and leaves the data on their disks.
 
 use anyhow::ensure;
 use serde_json::Value;

@@ -1,5 +1,5 @@
-//! Finds a running Traefik in the swarm, and reads its container's settings and files through the API, on whichever
-//! node it runs.
+//! Finds a running Traefik on any node of the swarm, and reads the settings and files of Traefik's container through
+//! skep's API.
 
 use std::io::Read;
 

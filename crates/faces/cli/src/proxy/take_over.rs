@@ -1,5 +1,5 @@
-//! `skep proxy take-over`: replaces a running Traefik with the built-in proxy. It shows the plan that [`skep_traefik`]
-//! makes, and moves the ports stage by stage.
+//! `skep proxy take-over`: replaces a running Traefik with skep's built-in proxy. The command shows the plan that
+//! [`skep_traefik`] makes, and moves Traefik's ports to the built-in proxy in stages.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

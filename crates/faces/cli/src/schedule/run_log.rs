@@ -1,5 +1,5 @@
-//! Prints the output of a scheduled run. It comes from the task's log, or else from the last lines that the schedule's
-//! history keeps.
+//! Prints the output of one run of a scheduled (cron) service. The output comes from the task's log. If that log is
+//! unavailable, it prints the last lines, which the swarm stores for each run.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! `skep deploy` and `skep stack config`: the commands that read a project.
+//! `skep deploy` and `skep stack config`: read a Compose project, and deploy it or print its resolved configuration.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! `skep preview`: the settings and the list of a stack's previews.
+//! `skep preview`: configures, lists and removes a stack's previews. A preview is a temporary copy of the stack, for
+//! example for a git branch.
 
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};

@@ -1,4 +1,5 @@
-//! Reads the project in a folder, with the variables and profiles that the swarm keeps for its stack.
+//! Reads the Compose project in a folder. It also applies the variables and Compose profiles that the swarm has stored
+//! for the project's stack.
 
 use skep_api::stack::RevisionFiles;
 use skep_compose::{Files, Options};

@@ -1,4 +1,4 @@
-//! `skep rollback`: deploys an earlier revision of a stack again.
+//! `skep rollback`: returns a stack to the state of an earlier deploy.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, value_parser};

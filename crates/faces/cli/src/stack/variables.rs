@@ -1,4 +1,4 @@
-//! `skep env`: the variables that a stack has in the swarm.
+//! `skep env`: lists, sets and removes the variables that the swarm stores for a stack's Compose files.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;

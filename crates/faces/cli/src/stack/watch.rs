@@ -1,5 +1,5 @@
-//! Follows the rollout of a deploy until it ends. The swarm's leader carries the deploy out, so it goes on if this
-//! client disconnects.
+//! Shows the progress of a deploy until the rollout ends. The swarm's leader carries out the deploy, so the deploy
+//! continues if this client disconnects.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,5 +1,8 @@
-//! `skep_tarball::folder` for macOS and Windows, with the same interface. It keeps contents, modes, times and symbolic
-//! links. Owners of those systems mean nothing in a container, and Docker Desktop hides them too.
+//! Copies folders to and from tar archives on macOS and Windows, with the same interface as `skep_tarball::folder` on
+//! Linux.
+//!
+//! Contents, modes, times and symbolic links are kept. File owners are not kept: a macOS or Windows user means nothing
+//! in a container, and Docker Desktop hides these owners too.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufWriter, Read, Write};

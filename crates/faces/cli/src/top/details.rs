@@ -1,4 +1,5 @@
-//! Loads the pages of `skep top` for events, secrets, decisions, a stack's rollout and history, and a single object.
+//! Loads the data for several pages of `skep top`: events, secrets, the decisions of automation such as autoscaling, a
+//! stack's rollout and history, and the details of a single object.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! `skep top`: a full-screen, live view of the swarm in the terminal.
 //!
-//! `state` turns key presses and responses into effects, `pages` and `screen` turn the state into lines, and `requests`
-//! talks to the daemon. This file connects them to the terminal.
+//! `state` decides what to do on each key press and API response. `pages` and `screen` turn the state into lines of
+//! text, and `requests` talks to the daemon. This file connects those modules to the terminal.
 
 mod details;
 mod pages;

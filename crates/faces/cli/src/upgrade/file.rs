@@ -1,4 +1,5 @@
-//! Reads the file with the new release that an upgrade installs, on the client's machine.
+//! Reads the local file with the new skep release that `skep upgrade` uploads to the hosts, along with the file's
+//! checksum and signature.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};

@@ -1,4 +1,5 @@
-//! The client's handle of one host during an upgrade. Its requests go to the manager, which forwards them to that host.
+//! Sends the requests of `skep upgrade` that concern one host. The requests go to a manager, which forwards them to
+//! that host.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! `skep backup now`, `snapshots` and `restore`.
+//! `skep backup now`, `ls` and `restore`: back up volumes, list their backups, and restore them.
 
 use anyhow::{Context, ensure};
 use clap::builder::NonEmptyStringValueParser;

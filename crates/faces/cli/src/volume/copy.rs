@@ -1,4 +1,5 @@
-//! `skep volume copy` and `rename`, and the flags of every command that fills a volume.
+//! `skep volume copy` and `rename`. Also has the flags that describe the destination volume, which `skep volume import`
+//! shares.
 
 use anyhow::bail;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `skep volume history`: the states to which a volume can return.
+//! `skep volume history`: lists the backups and old copies from which a volume's earlier data can be restored.
 
 use serde_json::{Value, json};
 use skep_api::backup::SnapshotList;

@@ -1,4 +1,4 @@
-//! Follows the move of a volume to another node until it has ended.
+//! Shows the progress of a volume's move to another node, and waits until the move has ended.
 
 use anyhow::{Context, anyhow};
 use skep_model::monitoring::overview::VolumeRow;

@@ -1,4 +1,4 @@
-//! Follows a backup or a restore until it has ended, and reports its result for each volume.
+//! Shows the progress of a backup or a restore until it has ended, and reports its result for each volume.
 
 use anyhow::{Context, bail};
 use skep_model::data::backup::SWARM_STATE;

@@ -1,5 +1,7 @@
-//! `skep volume undo`, which returns a volume to an earlier state, from a snapshot or from a copy that was kept. The
-//! wait for the end of a `purge` is here, too.
+//! `skep volume undo`: returns a volume to an earlier state, from a backup snapshot or from an old copy on a node's
+//! disk.
+//!
+//! This file also has the code with which `skep volume purge` waits until the nodes have deleted such old copies.
 
 use std::time::{Duration, Instant};
 

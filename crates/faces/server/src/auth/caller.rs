@@ -1,5 +1,7 @@
-//! The authenticated caller of a request: its credential and role. This module also tells a long request when the
-//! credential has ended or the role has changed.
+//! Identifies who sent an API request: the account or token, and its role.
+//!
+//! A long-running request, such as a log stream, can also wait here for the moment at which its credential expires, is
+//! revoked, or gets another role.
 
 use std::time::Duration;
 

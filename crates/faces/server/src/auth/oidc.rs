@@ -1,7 +1,10 @@
-//! Single sign-on with OpenID Connect: the authorization code flow with PKCE. The page keeps the state and the
-//! verifier, so any manager can finish what another began.
+//! Single sign-on to the dashboard with OpenID Connect, by the authorization code flow with PKCE.
 //!
-//! The provider's keys are fetched for each sign-in, so a rotated or withdrawn key counts at once.
+//! The page in the browser stores the flow's `state` value and the PKCE verifier, so any manager can finish a sign-in
+//! that another manager began.
+//!
+//! The identity provider's keys are fetched for each sign-in, so the rotation or withdrawal of a key takes effect at
+//! once.
 
 mod claims;
 mod id_token;

@@ -1,4 +1,5 @@
-//! Makes and checks one-time codes and recovery codes.
+//! Two-factor authentication of accounts: enrols an authenticator app, checks its one-time codes (TOTP), and makes and
+//! checks recovery codes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

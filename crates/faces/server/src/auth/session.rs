@@ -2,7 +2,8 @@
 //! swarm has no leader.
 //!
 //! A session has two halves, a cookie and a CSRF token, and every request needs both. Scripts cannot read the cookie.
-//! Other sites, and services on other ports of the host, which do get the cookie, cannot read the CSRF token.
+//! Other sites cannot read the CSRF token. Services on other ports of the same host do receive the cookie, but they
+//! cannot read the CSRF token either.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;

@@ -1,4 +1,5 @@
-//! Reads the doc comments of a struct from its source file, which rustfmt has laid out.
+//! Reads the doc comments of a struct from its source file, to use them as descriptions in the struct's JSON Schema.
+//! The file must be formatted by rustfmt.
 
 use std::fs;
 

@@ -1,5 +1,7 @@
-//! JSON Schemas of Rust types, for tests. A type shows its shape by what it asks of a deserializer, so it needs no
-//! derive besides serde's, and the shipped binary has no code for this.
+//! Generates JSON Schemas of Rust types, in tests only.
+//!
+//! A type's shape is learned by recording the calls that its `Deserialize` implementation makes. So a type needs no
+//! derive besides serde's, and the released binary contains no schema code.
 
 mod comments;
 mod trace;

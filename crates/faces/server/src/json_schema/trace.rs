@@ -1,4 +1,5 @@
-//! A deserializer that makes up one value of a type, and notes the type's shape meanwhile.
+//! A serde deserializer that learns the JSON Schema of a type. It feeds made-up data to the type's `Deserialize`
+//! implementation, and records which fields and types that implementation asks for.
 
 use std::any::type_name;
 use std::collections::BTreeMap;

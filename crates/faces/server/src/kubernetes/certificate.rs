@@ -1,4 +1,5 @@
-//! The certificates of the API and of the nodes' kubelet ports. Their keys are only in this daemon's memory.
+//! Issues the TLS certificates for the Kubernetes API and for the nodes' kubelet ports. The private keys exist only in
+//! this daemon's memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

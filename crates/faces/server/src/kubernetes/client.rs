@@ -1,5 +1,5 @@
-//! The authenticated client of a Kubernetes API request. This module also tells a long request when the client's token
-//! or permission has ended.
+//! Identifies the user who has sent a request to the Kubernetes API. It also detects that the user's token or
+//! permission has ended, so that a long request, such as a watch, can be cut off.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The manager's side of logs, exec, attach and port-forward: it checks the request, and joins the client with the
-//! container's host.
+//! The manager's part in `kubectl logs`, `exec`, `attach` and `port-forward`. It checks the user's access, and then
+//! relays bytes between the client and the host that runs the container.
 
 use std::io;
 

@@ -1,5 +1,5 @@
 //! Serves the Kubernetes API on a TLS port of every manager (ADR 0041). The crate `kube` has the API's logic; this
-//! module has the sockets, the waiting and the limits.
+//! module adds the network I/O, timeouts and limits on requests.
 //!
 //! ```text
 //!   port --> connection --> dispatch (client) --+--> reads, watches, writes

@@ -1,5 +1,5 @@
-//! Opens and closes the port of the Kubernetes API, and replaces its certificate. It follows changes of the swarm's
-//! settings, of the host's role and of the swarm's root certificate.
+//! Opens and closes the port of the Kubernetes API, and replaces the port's TLS certificate. It reacts to changes of
+//! the swarm's settings, the host's role and the swarm's root CA certificate.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};

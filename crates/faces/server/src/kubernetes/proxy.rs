@@ -1,4 +1,5 @@
-//! The subresource `proxy`. The manager speaks HTTP with the pod, through a tunnel that the pod's host opens.
+//! Serves the Kubernetes API's `proxy` subresource, which forwards a client's HTTP request to a pod. The manager
+//! reaches the pod through a tunnel that the pod's host opens.
 
 use std::future::ready;
 use std::io;

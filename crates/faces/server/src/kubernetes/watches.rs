@@ -1,5 +1,7 @@
-//! Serves a watch of the Kubernetes API. A watch has no queue of its own: it takes its next events from the shared log
-//! of changes once the client has read the previous events.
+//! Serves a watch of the Kubernetes API.
+//!
+//! A watch has no event queue of its own. Once the client has read the previous events, the watch takes the next events
+//! from a list of changes that all watches share.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,10 @@
-//! Handles an API that listens on TCP without authentication. Like dockerd, skep logs warnings and pauses before such
-//! an address answers.
+//! Warns when the API listens on TCP without verifying client certificates, which gives root access to anyone who can
+//! connect.
 //!
-//! dockerd also announces that it will refuse this in the future, which skep does not.
+//! Like dockerd, skep also waits 15 seconds before it answers on such an address, so that the user notices the
+//! warnings. There is no wait on loopback, with TLS, or if the user has passed `--tls=false` or `--tlsverify=false`.
+//!
+//! skep omits one of dockerd's warnings: the announcement that a future release will refuse such an address.
 
 use std::time::Duration;
 

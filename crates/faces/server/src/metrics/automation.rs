@@ -1,4 +1,5 @@
-//! The metrics of automation and quotas. Every manager reports all of them.
+//! Prometheus metrics of scheduled services, autoscaling, canary updates, automatic image updates and stack quotas.
+//! Every manager reports them for the whole swarm.
 
 use skep_model::Timestamp;
 use skep_model::deploys::automation::AutomationRecord;

@@ -1,4 +1,5 @@
-//! The resources of containers with cAdvisor's names, and those of the host with the node exporter's.
+//! Prometheus metrics of resource usage. The metrics of containers have cAdvisor's names, and the metrics of the host
+//! have the node exporter's names.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

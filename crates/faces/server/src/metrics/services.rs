@@ -1,4 +1,4 @@
-//! The metrics of services. Every manager reports all of them.
+//! Prometheus metrics of services. Every manager reports them for the whole swarm.
 
 use skep_control::census::Census;
 use skep_model::STACK_LABEL;

@@ -1,4 +1,4 @@
-//! The metrics of stacks. Every manager reports all of them.
+//! Prometheus metrics of stacks. Every manager reports them for the whole swarm.
 
 use skep_model::monitoring::overview::{StackRow, Tone};
 use skep_os::clock::now;

@@ -1,5 +1,7 @@
-//! Prometheus metrics of how visitors are served: the proxy's routes, the states of services, and the health signals
-//! that are abnormal. Every manager reports all of them.
+//! Prometheus metrics of the swarm's health: requests and errors for each route of the reverse proxy, each service's
+//! state, and the problems that monitoring has detected.
+//!
+//! Every manager reports all of them.
 
 use skep_model::monitoring::usage::RequestCounts;
 use skep_os::locked;

@@ -1,5 +1,7 @@
-//! The documentation of a route. A test makes the OpenAPI description and the list of routes from it; the daemon never
-//! reads it, and has no code for the schemas.
+//! The documentation that each API route carries. A test generates the OpenAPI description and the list of routes from
+//! this documentation.
+//!
+//! The daemon never reads the documentation, and contains no code for its JSON schemas.
 #![cfg_attr(not(test), expect(dead_code))]
 
 use serde::de::DeserializeOwned;

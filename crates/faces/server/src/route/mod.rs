@@ -1,8 +1,9 @@
 //! The type that declares an API route: everything that the server must know about the route, apart from what its
 //! handler does.
 //!
-//! A route is made by [`get`], [`post`] and so on, which require its role. The methods of [`Route`] change the
-//! defaults: it is audited unless everybody may use it, is served by this host, and takes a body of [`JSON_BYTES`].
+//! A route is made by [`get`], [`post`] and so on, which take the role that a caller needs. By default, a route is
+//! served by this host and takes a body of at most [`JSON_BYTES`]. Its requests are written to the audit log, unless
+//! everybody may use the route. The methods of [`Route`] change these defaults.
 
 pub(crate) mod manual;
 mod pattern;

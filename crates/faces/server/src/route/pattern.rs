@@ -1,5 +1,5 @@
-//! Path patterns. `{id}` stands for one segment. `{*name}` stands for one or more, as in an image's name, and a pattern
-//! has at most one of it.
+//! The path patterns of API routes. `{id}` matches one path segment. `{*name}` matches one or more segments, as an
+//! image's name needs, and may appear only once in a pattern.
 
 /// Returns the parts of `path` that stand at the pattern's placeholders, or `None` if the path does not match.
 pub(super) fn captures<'p>(mut pattern: &str, mut path: &'p str) -> Option<Vec<&'p str>> {

@@ -1,4 +1,5 @@
-//! API routes that list alerts, silence them, and test their channels.
+//! API routes that list alerts, silence alerts, and send a test alert to every configured destination, such as email or
+//! Slack.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! API routes for the swarm's backup target and the snapshots in it. Docker has no such routes.
+//! API routes that configure the swarm's *backup target*, the storage to which backups are written, and list the
+//! snapshots there. Docker has no such routes.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,5 @@
-//! API routes that address a secret or a config by the name that all its versions share. Docker has no such routes.
+//! API routes that list secrets and configs, and give one a new value under the same name. Docker has no such routes,
+//! because its secrets and configs cannot change.
 
 use axum::Json;
 use axum::extract::State;

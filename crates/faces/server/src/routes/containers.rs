@@ -1,4 +1,4 @@
-//! Containers as objects: create, list, inspect, rename, update, remove, prune.
+//! Docker's API routes that create, list, inspect, rename, update, remove and prune containers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

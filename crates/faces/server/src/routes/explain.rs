@@ -1,4 +1,5 @@
-//! `skep explain`: asks the hosts of a service's tasks, and returns the explanation.
+//! API routes for `skep explain`, which says why a service does not run as its spec asks. The manager asks the hosts
+//! for details of the service's containers, and builds the explanation from the answers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Images as objects: list, inspect, history, tag, remove, prune; and inspection at a registry.
+//! Docker's API routes that list, inspect, tag, remove and prune images, show an image's history, and inspect an image
+//! in a registry.
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};

@@ -1,5 +1,5 @@
-//! Requests that a manager sends to the leader when its own copy of the swarm's state may be out of date, such as for a
-//! linearizable read.
+//! Lets a manager ask the leader for the index of the newest write in the Raft log. The manager then waits until its
+//! own copy of the swarm's state has that write, which makes a read linearizable.
 
 use std::time::Duration;
 

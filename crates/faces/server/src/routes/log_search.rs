@@ -1,4 +1,5 @@
-//! `/skep/logs`: the merged logs of a task, a service, a stack or all services, as JSON lines of plain text.
+//! `/skep/logs`: searches and merges the logs of a task, a service, a stack or all services. The response has one JSON
+//! object for each log line.
 
 use std::collections::BTreeSet;
 use std::future::ready;

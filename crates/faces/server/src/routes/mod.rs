@@ -1,5 +1,7 @@
-//! Routes, one file per resource. Its `routes()` describes each [`Route`](crate::route::Route). A handler reads the
-//! request, makes one call and writes the response. Decisions are made elsewhere.
+//! The API's routes, with one file per resource. Each file's function `routes()` declares that resource's
+//! [`Route`](crate::route::Route) values.
+//!
+//! A handler reads the request, makes one call and writes the response. Decisions are made elsewhere.
 
 pub(crate) mod accounts;
 pub(crate) mod alerts;

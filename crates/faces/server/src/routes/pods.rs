@@ -1,5 +1,5 @@
-//! The API route that lists all containers of tasks that have several (pods). Docker's own routes show only the main
-//! container of each task.
+//! The API route that lists the containers of *pods*, which are tasks with several containers. Docker's own routes show
+//! only the main container of each task.
 
 use axum::Json;
 use axum::extract::State;

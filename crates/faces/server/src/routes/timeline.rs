@@ -1,4 +1,5 @@
-//! `/skep/timeline` and `/skep/crashes`: what has happened in the swarm, and to this host's own processes.
+//! `/skep/timeline` lists past events of the swarm. `/skep/crashes` lists recent crashes of skep's own processes on
+//! this host.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,7 +1,8 @@
 //! API routes of a manager that import, export, copy and rename volumes. Docker has no such routes.
 //!
-//! The crate `access` plans a transfer, and the module `hosts` stages the files on the planned node. A write to the
-//! swarm's state then makes the staged files the volume's data.
+//! The crate `access` plans each of these operations, and chooses the node that receives the files. The module `hosts`
+//! tells that node to write the files to a staging folder. The manager then orders, through the swarm's state, that the
+//! staged files become the volume's data.
 
 mod hosts;
 mod lines;

@@ -1,4 +1,5 @@
-//! Format of log lines: optionally with attributes and a time in front, and framed unless the output is a terminal's.
+//! Formats the lines of `docker logs`. A line may get a timestamp and attributes in front. Unless the container has a
+//! terminal, each line also gets a header that says whether it is stdout or stderr.
 
 use std::collections::BTreeMap;
 

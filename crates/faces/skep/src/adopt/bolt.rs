@@ -1,7 +1,9 @@
-//! Reads all pairs of a bbolt database, in which dockerd keeps networks and volumes, and containerd its images.
+//! Reads all key-value pairs of a bbolt database. dockerd keeps its networks and volumes in such databases, and
+//! containerd its images.
 //!
-//! The file is a tree of pages. A page has a header and a table of elements, 16 bytes each. A branch's elements name
-//! other pages; a leaf's point to a key and a value. A value can be a bucket, which is another tree.
+//! The file is a tree of pages. A page has a header and a table of elements, 16 bytes each. The elements of a branch
+//! page name other pages. Each element of a leaf page points to a key and a value. A value can be a bucket, which is
+//! another tree.
 
 const HEADER: usize = 16;
 const ELEMENT: usize = 16;

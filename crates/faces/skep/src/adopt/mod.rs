@@ -1,6 +1,8 @@
 //! `skep adopt`: copies the images, volumes, networks and stopped containers of a stopped dockerd into the skep daemon
-//! of the same host. dockerd's files stay as they are. The command can be repeated: it skips what is equal in skep,
-//! and fails by name for what differs.
+//! of the same host. dockerd's files stay as they are.
+//!
+//! The command can be repeated. It skips an object if skep already has an equal object of that name. If skep's object
+//! differs, the command fails and names the object.
 
 mod bolt;
 mod choice;

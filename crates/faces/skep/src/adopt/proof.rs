@@ -1,5 +1,5 @@
-//! A preflight check for adopting dockerd's containers. While dockerd still runs, it verifies that dockerd's data root
-//! has everything that the adoption will read.
+//! Checks in advance that `skep adopt` will be able to copy dockerd's containers into skep. While dockerd still runs,
+//! it verifies that each container's files and image are in dockerd's storage.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

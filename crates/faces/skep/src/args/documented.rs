@@ -1,4 +1,4 @@
-//! Checks that the commands which the manual and the program's messages tell a user to type exist.
+//! Tests that every `skep` command mentioned in the manual or in the program's messages really exists.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! Checks that today's parser takes every command and flag that the help of a released build shows.
+//! Tests that the command line stays compatible: this build must accept every command and flag that the help of an
+//! earlier release lists.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

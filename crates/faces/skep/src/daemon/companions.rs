@@ -1,4 +1,5 @@
-//! `skep companion NAME`: the processes that carry traffic while the daemon restarts (ADR 0035).
+//! `skep companion NAME`: runs one of the daemon's helper processes, such as the reverse proxy. These processes keep
+//! carrying network traffic while the daemon restarts (ADR 0035).
 
 use std::io;
 use std::process::ExitCode;

@@ -1,12 +1,13 @@
 //! `skep freeze-guard`: a watchdog process that lets the daemon exit when one of its threads is stuck on a frozen
 //! replicated volume (ADR 0054).
 //!
-//! A stuck daemon can neither exit nor execute its upgrade, even after SIGKILL, so no new daemon would ever thaw the
-//! volume. The guard then gives the device up as a power cut would: it kills the processes that use the device, and
-//! fails the frozen I/O requests.
+//! A frozen volume is a DRBD device whose I/O is suspended, and only a running daemon resumes that I/O. A daemon with a
+//! stuck thread cannot exit, even after SIGKILL, and cannot execute a new release. So no new daemon can start and
+//! resume the I/O. The guard ends this deadlock with the effect of a power cut: it kills the processes that use the
+//! device, and fails the suspended I/O requests.
 //!
-//! The guard's input is a pipe that closes when the daemon's last thread ends. If the pipe stays open although the
-//! thread that started the guard is gone, the daemon is stuck.
+//! The guard's standard input is a pipe that closes when the daemon's last thread ends. The daemon counts as stuck if
+//! the thread that started the guard is gone and the pipe stays open.
 
 use std::io;
 use std::os::unix::process::CommandExt;

@@ -1,5 +1,5 @@
-//! The extra steps of the daemon's shutdown on a host with replicated volumes (ADR 0054). They are needed because only
-//! a running daemon can thaw a frozen device.
+//! The extra steps of the daemon's shutdown on a host with replicated volumes (ADR 0054). DRBD may have suspended the
+//! I/O of such a volume, and only a running daemon can resume that I/O.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! `skep teardown`: removes all traces of skep from this host's kernel when its package is removed. Data stays on disk.
 //!
-//! The command takes the daemon's place until the containers have stopped. So they keep their network and DNS while
-//! they stop, as they do when the host shuts down.
+//! The command runs the daemon's networking code until all containers have stopped. So the containers keep their
+//! network and DNS while they stop, just as during a shutdown of the host.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
-//! The daemon's own steps in `skep upgrade`: becoming the new program, and reporting that it has come up.
+//! The daemon's own steps in `skep upgrade`: the old daemon executes the new binary, and the new daemon confirms the
+//! upgrade once the host is back in its swarm.
 
 use std::convert::Infallible;
 use std::os::unix::process::CommandExt;

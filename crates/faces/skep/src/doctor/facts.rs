@@ -1,4 +1,5 @@
-//! Facts about a host for `skep doctor`: from files of the kernel and of the distribution, and from two tests.
+//! Examines this host for `skep doctor`. It reads files of the kernel and of the distribution, and runs small
+//! experiments, such as mounting an overlay file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,5 @@
-//! Decides from the facts about a host which parts of skep will not work there, and what to do. Pure.
+//! Turns the facts that `skep doctor` has collected about a host into its report: which parts of skep will not work
+//! there, and how to fix that. It does no I/O.
 
 use std::time::Duration;
 

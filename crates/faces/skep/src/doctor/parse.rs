@@ -1,4 +1,4 @@
-//! Parsers for the kernel's and the distribution's text files that `skep doctor` reads. Pure.
+//! Parsers for the kernel's and the distribution's text files that `skep doctor` reads. They do no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

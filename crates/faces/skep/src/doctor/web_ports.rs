@@ -1,4 +1,4 @@
-//! Checks whether the host's firewall blocks the ports at which visitors reach the proxy.
+//! Checks for `skep doctor` whether the host's firewall blocks the HTTP and HTTPS ports of skep's reverse proxy.
 
 use skep_net::Inbound;
 

@@ -1,4 +1,5 @@
-//! `daemon.json`, read by dockerd's rules for encodings, unknown keys, and keys that are flags as well.
+//! Parses `daemon.json` as dockerd does, with dockerd's rules for text encodings, for unknown keys, and for options
+//! that are also set by a command-line flag.
 
 use anyhow::{Context, bail};
 use serde_json::{Map, Value};

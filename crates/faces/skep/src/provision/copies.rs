@@ -1,5 +1,5 @@
-//! The file operations of a takeover from Docker on one host: it stores the takeover's progress record, and copies
-//! images and volumes. No file of the user is ever deleted.
+//! The file operations on one host for `skep takeover`, which moves a swarm from Docker to skep. They store the
+//! command's progress, and copy images and volumes. No file of the user is ever deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

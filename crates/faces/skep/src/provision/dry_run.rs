@@ -1,6 +1,8 @@
-//! Dry run of a takeover from Docker: asks a temporary skep daemon whether it accepts the planned objects, so that no
-//! second list of validation rules is needed. That daemon has its own namespaces, keeps its files in memory, and runs
-//! no task.
+//! Dry run of `skep takeover`, which moves a swarm from Docker to skep. It starts a temporary skep daemon, and checks
+//! that this daemon accepts the services, networks and other objects to be moved. So no second list of validation rules
+//! is needed.
+//!
+//! The temporary daemon has its own namespaces, keeps its files in memory, and runs no task.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;

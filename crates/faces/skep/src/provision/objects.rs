@@ -1,5 +1,5 @@
-//! Creates in skep the objects that a takeover from Docker has planned. An object whose name exists already is from an
-//! earlier attempt, and is left as it is.
+//! Recreates a Docker swarm's networks, secrets and other objects in skep, for `skep takeover`. An object whose name
+//! exists already is from an earlier attempt, and is left as it is.
 
 use std::collections::BTreeMap;
 

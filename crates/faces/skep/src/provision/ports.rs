@@ -1,5 +1,5 @@
-//! Tests whether the swarm's ports are open between hosts, before a daemon runs. It watches for arriving packets, so it
-//! works whichever process has the port.
+//! Tests whether the swarm's ports are open between hosts, before a skep daemon runs. The test watches for arriving
+//! packets, so it works even if another process listens on the port.
 
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd;

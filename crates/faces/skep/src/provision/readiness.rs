@@ -1,5 +1,5 @@
-//! The server's side of the final checks of `skep setup`. It listens on ports so that the laptop can test them, finds
-//! the firewall rules that close them, and looks up a DNS name.
+//! Runs the final checks of `skep setup` on the host being set up. It listens on ports for the user's machine to test,
+//! finds the firewall rules that block these ports, and looks up a DNS name.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

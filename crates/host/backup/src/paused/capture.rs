@@ -1,7 +1,10 @@
-//! The step of a paused backup that runs while the containers are frozen. It lists the volume in a manifest, and copies
-//! the files that were not uploaded before the freeze.
+//! The step of a backup during which the volume's containers are frozen.
 //!
-//! An unchanged file costs one system call. Nothing here syncs, hashes or waits for the target.
+//! It writes a list of the volume's files, and makes local copies of the files that were not uploaded before the
+//! freeze.
+//!
+//! An unchanged file costs one system call. To keep the freeze short, this step does not sync, hash or wait for the
+//! backup storage.
 
 use std::fs::File;
 use std::io::{self, Read};

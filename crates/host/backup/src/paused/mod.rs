@@ -1,9 +1,10 @@
 //! Paused backups: they capture a volume at one instant by briefly freezing the containers that write to it. They need
 //! neither a file system snapshot nor a full copy of the volume.
 //!
-//! 1. While the writers run, passes upload the *settled* files, whose metadata will show any later change. A pass
-//!    writes no snapshot, and lists its entries in the scratch folder.
-//! 2. While they are frozen, `capture.rs` compares the volume with that list, and copies every other file.
+//! 1. While the containers still run, one or more passes over the volume upload the *settled* files. A file is settled
+//!    if any later change will show in its metadata. A pass writes no snapshot, only a temporary list of the files.
+//! 2. While the containers are frozen, `capture.rs` compares the volume with that list. It makes a local copy of every
+//!    file that is new, changed or not yet uploaded.
 //! 3. The snapshot is built from the last pass and the copies. Nothing reads the volume after the thaw.
 
 mod capture;

@@ -1,4 +1,4 @@
-//! Finds and lists the entries of a snapshot, without their data.
+//! Finds and lists the files and folders in a backup snapshot, without fetching the files' contents.
 
 use std::ffi::OsStr;
 use std::path::Path;

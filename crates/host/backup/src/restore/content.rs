@@ -1,7 +1,8 @@
 //! Fetches the data of restored files, checks it against its hashes and writes it.
 //!
-//! Pieces are gathered in batches of a fixed size, and neighbours in a pack are fetched by one request. So memory and
-//! open files do not depend on the size of the snapshot.
+//! restic splits a file into pieces, and stores many pieces in one pack file. This module fetches the pieces in batches
+//! of a fixed size, with one request for pieces that are adjacent in a pack. So memory use and the number of open files
+//! do not depend on the size of the snapshot.
 
 use std::fs::File;
 use std::num::NonZeroU32;

@@ -1,8 +1,8 @@
-//! Restores and test restores.
+//! Restores a volume from a backup, or tests that the backup can be restored.
 //!
-//! rustic_core's own restore holds a plan of all files and 20 packs in memory, panics when a disk is full, and only
-//! logs an owner that it could not set. So `tree.rs` walks the snapshot and creates the entries, `content.rs` fetches
-//! and checks their data, and `entry.rs` has the system calls.
+//! The restore function of the library `rustic_core` is not used. It holds a plan of all files and 20 pack files in
+//! memory, panics when a disk is full, and only logs a failure to set a file's owner. Instead, `tree.rs` walks the
+//! snapshot and creates the files, `content.rs` fetches and checks their data, and `entry.rs` has the system calls.
 
 mod browse;
 mod content;

@@ -1,5 +1,5 @@
-//! Walks the folder trees of a snapshot, and creates their files in a staging folder. Without a staging folder, the
-//! walk only reads the snapshot.
+//! Walks the folders of a backup snapshot, and restores their files into a staging folder. A test restore has no
+//! staging folder, so it reads the snapshot and writes nothing.
 
 use std::ffi::OsStr;
 use std::io;

@@ -1,4 +1,4 @@
-//! A target that is a folder of this host, such as a second disk or an NFS mount.
+//! Stores backups in a folder of this host, for example on a second disk or an NFS mount.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};

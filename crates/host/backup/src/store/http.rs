@@ -1,4 +1,5 @@
-//! The HTTP client of S3 targets: the daemon's usual one, without redirects, and with a checksum for each upload.
+//! The HTTP client for backups to S3. It is the daemon's usual client, except that it follows no redirects and adds a
+//! checksum to each upload.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A target on another machine. Its requests are repeated during an outage, on a new connection if the old one broke.
+//! Access to backup storage on another machine. During an outage, requests are repeated, on a new connection if the old
+//! connection broke.
 //!
 //! Every request may be repeated, because a repeated write has the same content.
 

@@ -1,4 +1,4 @@
-//! A target in an S3 bucket.
+//! Stores backups in an S3 bucket.
 
 use std::ops::Range;
 

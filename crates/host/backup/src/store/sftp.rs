@@ -1,4 +1,4 @@
-//! A target on an SFTP server.
+//! Stores backups on an SFTP server.
 
 use std::collections::HashSet;
 use std::ops::Range;

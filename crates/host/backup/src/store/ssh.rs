@@ -1,4 +1,5 @@
-//! The ssh process that carries SFTP. It uses the target's key and host key, and nothing of the user's configuration.
+//! Runs the `ssh` process that connects to an SFTP server for backups. It uses only the private key and the host key
+//! that are configured for that server, and ignores the user's SSH configuration.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};

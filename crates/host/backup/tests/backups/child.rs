@@ -1,4 +1,4 @@
-//! Tests of the child process, as the daemon starts it.
+//! Tests of the child process in which the daemon runs a backup job.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! Tests that failures give a clear error, add no snapshot and remove nothing old.
+//! Tests that a backup job that fails gives a clear error, adds no snapshot and removes no earlier backup.
 
 use std::fs::{self, File, Permissions};
 use std::io::{Cursor, Write};

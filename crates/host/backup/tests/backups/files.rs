@@ -1,4 +1,4 @@
-//! Test data for the backup tests: volumes to back up, and descriptions of folders by which a restore is compared.
+//! Helpers for the backup tests: they fill volumes with test files, and compare a restored folder with the original.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

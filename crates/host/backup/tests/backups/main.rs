@@ -1,5 +1,5 @@
-//! Backups against real servers, judged by restic. The tests need root, loop devices, mkfs.ext4, restic, sshd,
-//! setfacl, setcap and weed.
+//! Tests that make backups to real S3 and SFTP servers, and verify them with the program `restic`. They need root, loop
+//! devices, mkfs.ext4, restic, sshd, setfacl, setcap and weed (SeaweedFS).
 
 #![allow(clippy::unwrap_used)]
 

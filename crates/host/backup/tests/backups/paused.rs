@@ -1,4 +1,5 @@
-//! Paused backups under a writer: restic must restore the volume as it was during the freeze.
+//! Tests of backups that briefly freeze whatever writes to the volume. The tests change files during the backup, and
+//! restic must restore the volume as it was during the freeze.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

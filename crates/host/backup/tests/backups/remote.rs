@@ -1,4 +1,4 @@
-//! Tests of targets that are busy, limited or far away.
+//! Tests of backups to S3 and SFTP servers that have outages, refuse requests or break connections.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,11 +1,11 @@
-//! Keeps the cache correct across power failures. Builds do not wait for the cache to be synced, so after a reboot it
-//! drops every entry that may be incomplete.
+//! Keeps the build cache correct across power failures. Builds do not wait until the cache is synced to disk, so after
+//! a reboot the cache drops every entry that may be incomplete.
 //!
-//! | entry | after a reboot |
+//! | the entry holds | after a reboot |
 //! |---|---|
-//! | a step | stays if the image store, which checks its layers, still has the layer |
-//! | a context or a download | is dropped: its source has it |
-//! | a cache mount | stays if the disk was synced after its last use |
+//! | the layer of a build step | stays if the image store, which checks its layers, still has the layer |
+//! | a build context or a download | is dropped, because it can be fetched again |
+//! | a cache mount | stays if the disk was synced after the mount's last use |
 
 use std::fs;
 use std::sync::Arc;

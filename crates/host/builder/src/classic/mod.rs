@@ -1,10 +1,13 @@
 //! Serves `POST /build`, whose request has the context as a tar and whose response has the progress as lines of JSON.
-//! With `version=2` (Docker 20.10, some SDKs) the context may come from a session, and the lines carry BuildKit's
-//! progress.
 //!
-//! `skep deploy` needs BuildKit's features without a session. With `parts=1`, each top-level folder of the tar is a
-//! directory of the client: `context`, the one that `dockerfilekey` names, and those that `contexts` names as
-//! `local:FOLDER`. Secrets come in a header. With `store` and `listing`, the files are in a store of `contents`.
+//! With `version=2` (Docker 20.10, some SDKs), the client may serve the context over a BuildKit session instead, and
+//! the lines carry BuildKit's progress messages.
+//!
+//! `skep deploy` needs BuildKit's features without a session, so skep adds parameters. With `parts=1`, each top-level
+//! folder of the tar stands for one directory of the client. These folders are `context`, the Dockerfile's folder
+//! (named by `dockerfilekey`), and further contexts (named in `contexts` as `local:FOLDER`). Secrets come in an HTTP
+//! header. With `store` and `listing`, the build takes files that the client has uploaded earlier (see the module
+//! `contents`).
 
 mod lines;
 mod query;

@@ -1,6 +1,6 @@
-//! Translates the parameters of `POST /build` to BuildKit's attributes.
+//! Translates the query parameters of `POST /build` to the key-value options ("attributes") of a BuildKit request.
 //!
-//! `rm` and `forcerm` change nothing: a step's container never stays.
+//! The parameters `rm` and `forcerm` have no effect, because the container of a build step is always removed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Writes selected files into a tree, by the rules of `COPY` and `ADD`.
+//! Copies files into the file system of a build stage, by the rules of a Dockerfile's `COPY` and `ADD`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};

@@ -1,5 +1,5 @@
-//! BuildKit's gRPC service `LLBBridge`. It builds a Dockerfile, and keeps the result until the client names it for
-//! export.
+//! BuildKit's gRPC service `LLBBridge`. It builds a Dockerfile, and keeps the result until the client chooses which
+//! result to export.
 
 use std::sync::Arc;
 

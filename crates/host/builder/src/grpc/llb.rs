@@ -1,4 +1,5 @@
-//! The part of BuildKit's graph language (LLB) that buildx sends: graphs that consist of one source.
+//! Reads and writes the small part of LLB, BuildKit's format for build graphs, that buildx needs. Such a graph only
+//! names one source of files, such as a URL or the result of another build.
 
 use skep_build::source::{Git, Source};
 use skep_image::Digest;

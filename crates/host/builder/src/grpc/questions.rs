@@ -1,4 +1,4 @@
-//! Answers `docker build --check` and `--call`, which plan a build without running it.
+//! Answers `docker build --check` and `--call`, which lint or describe a Dockerfile without running its steps.
 
 use std::sync::Arc;
 

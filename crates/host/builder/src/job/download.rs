@@ -1,4 +1,5 @@
-//! Downloads a file for `ADD` or as a context. The cache keeps it, and the server is asked whether it has changed.
+//! Downloads a file for a Dockerfile's `ADD`, or as a build context. The build cache keeps the file, and a later build
+//! asks the web server whether the file has changed.
 
 use std::fs;
 use std::io::{self, Write};

@@ -1,5 +1,5 @@
-//! Decides whether a `RUN` may have the host's network, privileges or devices. The daemon's options must permit each,
-//! and the client must grant it with `--allow`.
+//! Decides whether a Dockerfile's `RUN` step may use the host's network, full privileges or devices. The client must
+//! grant each with `--allow`. The daemon's options must also permit the first two.
 
 use skep_build::step::Run;
 

@@ -1,4 +1,4 @@
-//! Images that a build reads: bases, and the caches of `--cache-from`.
+//! Fetches the images that a build reads: the base images of `FROM`, and the images that `--cache-from` names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

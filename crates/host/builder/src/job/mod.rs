@@ -1,4 +1,5 @@
-//! One build: reads the Dockerfile, has it planned, and runs its stages. Dropping the future cancels the build.
+//! Runs one build: reads the Dockerfile, has the crate `skep-build` turn it into a plan, and runs the plan's stages.
+//! Dropping the future cancels the build.
 
 mod download;
 mod entitlements;

@@ -1,4 +1,5 @@
-//! Performs `RUN`: prepares its mounts, has the engine run it, and turns the changed files into a layer.
+//! Performs a Dockerfile's `RUN` step: prepares the mounts, runs the command in a container, and turns the changed
+//! files into a layer.
 
 mod cache_mounts;
 

@@ -1,4 +1,5 @@
-//! Runs the stages of a plan concurrently, and writes their history. A step waits only for the stages that it reads.
+//! Runs the stages of a Dockerfile build concurrently, and records each step in the image's history (`docker history`).
+//! A step waits only for the stages whose files it reads.
 
 use std::sync::Arc;
 

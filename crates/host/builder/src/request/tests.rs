@@ -1,4 +1,5 @@
-//! Tests of the meaning of a request's attributes: its sources, platforms and limits.
+//! Tests of how the options of a build request are interpreted: the build context, the Dockerfile, platforms and
+//! limits.
 
 use skep_build::source::Git;
 

@@ -1,5 +1,7 @@
-//! The copy of a client's directory on this host. Names and attributes are kept in memory, and contents in files named
-//! by their digests, so no name from a client ever becomes a path on this host.
+//! Stores a directory that a build client has sent, such as the build context.
+//!
+//! Names and attributes are kept in memory, and contents in files named by their digests, so no name from a client ever
+//! becomes a path on this host.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;

@@ -1,5 +1,7 @@
-//! Receives a client's directory. Every file is requested unless the whole directory is [unchanged](super::unchanged),
-//! and only new contents are stored.
+//! Receives a directory, such as the build context, from the client. Every file is requested unless the whole directory
+//! is [unchanged](super::unchanged).
+//!
+//! Contents that this host already has are not stored again.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;

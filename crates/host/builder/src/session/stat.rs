@@ -1,4 +1,5 @@
-//! Converts file attributes from and to BuildKit's file transfer. Its mode has the bits of Go's `fs.FileMode`.
+//! Converts file attributes to and from the messages of BuildKit's file transfer protocol. In these messages, a file's
+//! mode has the bits of Go's `fs.FileMode`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -1,10 +1,12 @@
 //! Detects from a directory's listing that nothing in it has changed since the client last sent it, so that its files
 //! need not be transferred again.
 //!
-//! The path, size and time of a single file do not prove that the file is unchanged. Directories with the same base
-//! name share a session key, and one `git checkout` gives `3.1/alpine/version` and `3.2/alpine/version` the same size
-//! and time. So the whole listing must be the same, and have several different times with fractions of a second, which
-//! two directories do not share.
+//! The path, size and modification time of a single file do not prove that the file is unchanged. The builder cannot
+//! tell two directories with the same base name apart, because the client sends the same identifier for both. And one
+//! `git checkout` can give `3.1/alpine/version` and `3.2/alpine/version` the same size and time.
+//!
+//! So a directory counts as unchanged only if its whole listing is the same as before. The listing must also contain
+//! several different times with fractions of a second, because such times tell two directories apart.
 
 use std::collections::{BTreeSet, HashSet};
 use std::{fs, io};

@@ -1,4 +1,5 @@
-//! Freezes and thaws one cgroup. The daemon passes this handle to the supervisor process, which does the freezing.
+//! [`Freezer`] freezes and thaws one cgroup. The daemon sends it to the supervisor, the parent process of all
+//! containers, which does the freezing.
 
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;

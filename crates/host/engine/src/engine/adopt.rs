@@ -1,8 +1,9 @@
 //! Starts the engine: reconciles the container records on disk with the containers that the supervisor process still
 //! runs.
 //!
-//! The supervisor knows which containers run, and the records have everything else. Leftovers that neither knows are
-//! removed. Whenever the previous daemon was killed, it has left one of the states that are handled here.
+//! The supervisor knows which containers run, and the records hold all other state. Leftovers that belong to no running
+//! container and no record are removed. The previous daemon may have been killed at any moment, so this module handles
+//! every state that a kill can leave.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;

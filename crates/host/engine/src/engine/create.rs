@@ -1,4 +1,5 @@
-//! `docker create`: validation, merging with the image's settings, name, volumes, and the record on disk.
+//! `docker create`: validates the settings and merges them with the image's, reserves the container's name, creates its
+//! volumes, and writes its record to disk.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,13 +1,16 @@
-//! Tracks the containers that use replicated volumes (ADR 0054), and kills them when this host's copy may no longer be
-//! written to.
+//! Tracks the containers that use replicated volumes (ADR 0054), and kills those containers when this host must stop
+//! writing to its copy of the volume.
 //!
-//! No process escapes the kill, wherever its start or exec has got to:
+//! Three steps make sure that the kill also reaches a process that is just being started, by a container's start or by
+//! an exec:
 //!
-//! 1. The volume is closed to containers. A start checks that after it has written the runtime spec.
-//! 2. The runtime spec is deleted. A new process checks that after it has joined the container's cgroup.
+//! 1. The volume is closed to containers. A starting container checks for this after its OCI runtime spec is written.
+//! 2. The runtime spec is deleted. A new process checks that the spec still exists after it has joined the container's
+//!    cgroup.
 //! 3. Every process in the cgroup gets SIGKILL.
 //!
-//! A start also notes the cgroup in the bundle, so that steps 2 and 3 need no daemon.
+//! A start also records the cgroup's path in the container's OCI bundle, so that steps 2 and 3 work while the daemon is
+//! down.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};

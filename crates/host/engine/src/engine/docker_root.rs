@@ -1,9 +1,9 @@
 //! Redirects bind mounts of missing or empty paths below `/var/lib/docker` to skep's data root. Monitoring tools and
 //! log collectors mount such paths to find the engine's volumes and logs.
 //!
-//! Our data root has the same files at the same relative paths. So if the host has nothing at such a path, the
-//! container gets ours. Existing files, usually of a former dockerd, are never replaced: the user may want to copy or
-//! remove just those.
+//! skep's data root has the same files as Docker's, at the same relative paths. If the host has nothing at the
+//! requested path, the container gets the matching path in skep's data root. If the host has files there, usually from
+//! a former dockerd, the container gets those files, because the user may want to copy or remove them.
 
 use std::path::{Component, Path, PathBuf};
 

@@ -1,8 +1,10 @@
-//! Freezes of the containers that write to some volumes, so that a backup or a standby gets the files of one instant.
+//! Freezes the containers that write to given volumes, so that a backup, or a standby copy on another host, gets all
+//! files as they were at one instant.
 //!
-//! The supervisor freezes and thaws, so no fault of the daemon leaves a container frozen. Unlike `docker pause`, a
-//! freeze leaves the status "running" and causes no events. Starts, execs, pauses and uploads wait for the thaw
-//! (`volume/gate.rs`). A stop, a kill or an unpause does not wait: it ends the whole freeze, which then has failed.
+//! The supervisor process does the freezing and thawing, so a fault of the daemon cannot leave a container frozen.
+//! Unlike `docker pause`, a freeze leaves the status "running" and causes no events. `docker start`, `exec`, `pause`,
+//! and `cp` into a container wait for the thaw (`volume/gate.rs`). A stop, a kill or an unpause does not wait: it thaws
+//! all the containers, and the freeze counts as failed.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,7 +1,9 @@
-//! Hooks: shell commands in a running container whose whole output is data, such as a database's dump.
+//! Runs *hooks*: shell commands in a running container whose output must arrive complete, such as a database dump for a
+//! backup.
 //!
-//! `docker exec` drops output that its client has not taken a second after the command's end, and leaves the command
-//! running when the client goes. A hook does neither.
+//! A hook differs from `docker exec` in two ways. `docker exec` drops output that is still unread one second after the
+//! command has ended, but a hook delivers all output. `docker exec` leaves the command running when the client
+//! disconnects, but a hook's command is killed.
 
 use std::io::ErrorKind;
 use std::os::fd::OwnedFd;

@@ -1,5 +1,7 @@
-//! `docker run --link` on the default bridge: a linked container's names in `/etc/hosts`, and its ports and variables
-//! in the environment. On other networks the containers' resolvers know the aliases.
+//! Implements `docker run --link` on the default bridge. A container gets the linked container's names in `/etc/hosts`,
+//! and that container's ports and variables in its environment.
+//!
+//! On other networks, the embedded DNS server resolves the link's alias instead.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

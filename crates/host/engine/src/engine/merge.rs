@@ -1,4 +1,4 @@
-//! Merging of a container's settings with its image's, and the command that results.
+//! Fills in a new container's unset settings from its image, and works out the command that the container runs.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The engine's API: a cheap handle for everything about containers, with one file per group of operations.
+//! The API of the container engine. [`Engine`] is a handle that is cheap to clone. Its methods are in one file per
+//! group of operations.
 
 mod adopt;
 mod alias;

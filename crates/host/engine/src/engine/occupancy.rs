@@ -1,5 +1,7 @@
-//! Checks whether a container may mount data that a swarm service keeps on one node, so that the data gets no second
-//! writer. This module collects the facts about the container, and `model::data::volume::occupancy` decides.
+//! Keeps a container from becoming a second writer of a swarm service's volume or host folder, or from mounting it on a
+//! node that lacks the data.
+//!
+//! This module collects the facts about the container, and `model::data::volume::occupancy` decides.
 
 use std::collections::BTreeSet;
 use std::path::Path;

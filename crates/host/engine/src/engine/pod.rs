@@ -1,10 +1,13 @@
-//! Creates and removes the namespaces and folders that the containers of a pod share. They outlive the restarts of
-//! single containers (ADR 0040).
+//! Creates and removes the namespaces and folders that the containers of a pod share. These resources outlive the
+//! restarts of single containers (ADR 0040).
 //!
-//! The network sandbox has the id of the main container, and the shared folders are in its directory.
-//! `<exec root>/pods/<id>` is a tmpfs with the pod's `/dev/shm`, and with the mount that keeps its IPC namespace. That
-//! mount is made last and does not survive a reboot, so it tells whether the pod is open. A Kubernetes pod keeps its
-//! shared folders over a reboot, so they tell whether it can be opened again.
+//! The pod's network namespace is registered under the id of the pod's main container. The shared folders are in that
+//! container's directory.
+//!
+//! `<exec root>/pods/<id>` is a tmpfs. It holds the pod's `/dev/shm`, and a mount that keeps the pod's IPC namespace
+//! alive. The IPC mount is made last and does not survive a reboot, so its presence shows that the pod is *open* (fully
+//! set up). The shared folders of a Kubernetes pod do survive a reboot, so their presence shows that the pod can be
+//! opened again.
 
 use std::ffi::CString;
 use std::fs::Permissions;

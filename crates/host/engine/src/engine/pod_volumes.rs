@@ -1,5 +1,5 @@
-//! The volumes of a Kubernetes pod that are plain folders. In-memory volumes are mounted below the pod's tmpfs, and the
-//! other volumes are among the pod's shared folders. So all of them are removed with the pod.
+//! Creates the volumes that last only as long as their Kubernetes pod, such as `emptyDir` and projected volumes. Each
+//! is a folder, in memory or on disk, that is removed with the pod.
 
 use std::ffi::CString;
 use std::fs::{self, Permissions};

@@ -1,4 +1,4 @@
-//! `--security-opt`, and the capabilities, seccomp filter and limits of a process.
+//! Parses `--security-opt`, and determines the capabilities, seccomp filter and rlimits of a container's process.
 
 use std::path::{Path, PathBuf};
 

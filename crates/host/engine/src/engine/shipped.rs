@@ -1,8 +1,8 @@
 //! Puts *shipped files* into a task's container: the files from a Compose project's folder that a deploy has uploaded
 //! (ADR 0033).
 //!
-//! Their archives wait in the container's directory until its first start, because only the mounted image tells which
-//! user must own the files.
+//! The files stay packed in the container's directory until the container first starts. Only then is the image mounted,
+//! and the image is needed to find the user who must own the files.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;

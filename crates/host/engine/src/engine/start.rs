@@ -1,5 +1,7 @@
-//! `docker start`: mounts the root, sets up sandbox and volumes, writes the runtime spec, and calls the supervisor. If
-//! a step fails, everything is undone.
+//! `docker start`: mounts the container's root file system, sets up its network and volumes, writes the OCI runtime
+//! spec, and asks the supervisor process to run it.
+//!
+//! If a step fails, everything is undone.
 
 mod confinement;
 mod secrets;

@@ -1,4 +1,5 @@
-//! The logs of tasks, which outlive their containers and can be searched (ADR 0045). All calls block.
+//! Keeps the log of a swarm task after its container is removed, and searches the logs of tasks (ADR 0045). All calls
+//! block.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,5 @@
-//! Temporary file trees of builds: layers below a writable directory, which can become the next layer.
+//! Temporary root file systems for image builds. Each is a writable directory on top of an image's layers, and that
+//! directory can become the image's next layer.
 
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};

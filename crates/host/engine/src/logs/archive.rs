@@ -1,6 +1,7 @@
-//! Keeps the logs of tasks whose containers were removed, within a budget. All calls block.
+//! Keeps the logs of tasks whose containers were removed, up to a limit of disk space. All calls block.
 //!
-//! Each log has a folder with its files and [`SOURCE_FILE`]. The folder's time records when the container was removed.
+//! Each log has a folder with the log files and [`SOURCE_FILE`], which names the task. The folder's modification time
+//! records when the container was removed.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

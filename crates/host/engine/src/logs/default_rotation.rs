@@ -1,7 +1,8 @@
-//! The size limit that a new container's `json-file` log gets unless its options name one.
+//! The default size limit of a new container's `json-file` log. It applies if the container's log options set no limit.
 //!
-//! A flag in the container's record turns the limit on, so containers that an earlier release created keep every line.
-//! The options stay as they were sent, because clients compare them.
+//! A flag in the container's stored record turns the limit on. Containers from an earlier release of skep lack the
+//! flag, and keep every line. The limit is not added to the log options, because clients compare those options with
+//! what they sent.
 
 use std::collections::BTreeMap;
 

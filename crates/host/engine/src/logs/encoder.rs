@@ -1,4 +1,5 @@
-//! Encodes lines as records of a log. Every byte of a container's output passes here.
+//! Encodes the lines of a container's output as the JSON records of its log file. Every byte of output passes through
+//! this code, so it must be fast.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,8 +1,10 @@
 //! Validation and meaning of `--log-opt`.
 //!
-//! As in moby 20.10, with its texts: names, and options that all drivers share, are checked when a container is
-//! created, and values when it starts. Every option is carried out or refused. `mode=non-blocking` changes nothing for
-//! a file, which the daemon writes at its own pace anyway.
+//! The checks and error texts are those of moby 20.10. The names of all options, and the options that all drivers
+//! share, are checked when a container is created. The other values are checked when the container starts.
+//!
+//! Every option is either applied or refused. `mode=non-blocking` has no effect on a log file, because the daemon
+//! writes the file at its own pace anyway.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! Sending of log lines to a log server.
 //!
-//! Lines wait in memory. While more than a limit are waiting, the container's output is not read (`mode=blocking`, the
-//! default), or new lines are dropped (`non-blocking`). An unreachable server is dialled again for every line, which is
-//! lost if that fails and the driver has no retries left. Docker does the same, and the log file kept here has the
-//! line.
+//! Lines wait in a queue in memory. While the queue is full, the daemon either stops reading the container's output
+//! (`mode=blocking`, the default) or drops new lines (`non-blocking`).
+//!
+//! If the server is unreachable, the daemon tries to connect again for every line. Once the log driver's retries are
+//! used up, the line is dropped, as in Docker. The local log file still has the line.
 
 use std::os::fd::AsFd;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A log server as the options of a driver describe it: its address, and how lines are delivered to it.
+//! The settings for sending a container's log to a log server, as `--log-opt` gives them: the server's address, and
+//! what to do when the server is slow or unreachable.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,11 +1,13 @@
 //! Moves a container's output from its pipe to its log through a spool file, so that nothing is lost if the daemon is
 //! killed in between.
 //!
-//! Output must never exist only in the daemon's memory. `splice` moves bytes from the pipe into a file inside the
-//! kernel, where a kill cannot interrupt it. The log is written from that file, and then one write advances the file's
-//! header. The header also has the size that the log had before: a daemon that finds lines in the file truncates the
-//! log to that size and writes them again, since a kill can interrupt a write. A crash of the host loses this file, and
-//! the container with it.
+//! Output must never exist only in the daemon's memory. `splice` moves bytes from the pipe into the spool file inside
+//! the kernel, where a kill cannot interrupt the move. The daemon copies the bytes from the spool file to the log. Then
+//! it marks them as done, with a single write to the spool file's header.
+//!
+//! A kill can interrupt the write to the log, so the header also records the log's size before that write. If a new
+//! daemon finds unfinished lines in the spool file, it truncates the log to that size and writes the lines again. A
+//! crash of the host loses the spool file, but also ends the container.
 //!
 //! ```text
 //!   pipe --splice--> | header: log size, begin | done … | begin: half a line, new bytes | --> log

@@ -1,6 +1,8 @@
-//! Log lines as syslog messages: RFC 3164, RFC 5424, and the format of Go's `log/syslog` for the local host, which is
-//! Docker's default. The layout is that of moby 20.10 with `srslog`. A message ends with a newline on streams as well
-//! (RFC 6587, non-transparent framing). Over TLS, a message of RFC 5424 begins with its length (RFC 5425).
+//! Formats a container's log lines as syslog messages: as in RFC 3164, as in RFC 5424, or by default as Go's
+//! `log/syslog` does for the local host. The layouts match moby 20.10 and its library `srslog`.
+//!
+//! Every message ends with a newline, also over TCP (RFC 6587, non-transparent framing). Over TLS, a message in the
+//! format of RFC 5424 also begins with its length (RFC 5425).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
-//! `--log-opt tag`: a Go template with the fields that log drivers have about a container (moby `logger.Info`).
+//! Expands `--log-opt tag`, a Go template that can use facts about the container (the fields of moby's `logger.Info`).
 //!
-//! Supports only fields, such as `{{.Name}}`. Functions and pipelines are refused by name.
+//! Only fields, such as `{{.Name}}`, are supported. A function or a pipeline causes an error that quotes it.
 
 use crate::container::ContainerRecord;
 

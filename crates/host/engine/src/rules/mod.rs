@@ -1,8 +1,8 @@
-//! Validation of requests: each kind of request has a table of rules with Docker's error texts. The first rule that a
-//! request breaks gives the error.
+//! Validates API requests for containers and volumes. Each kind of request has a table of rules with Docker's error
+//! texts. The first rule that a request breaks gives the error.
 //!
-//! Pure: facts about the host come in as arguments. The end-to-end test `clients::requests` compares the answers with
-//! dockerd's, and lists where they differ on purpose.
+//! This module does no I/O: facts about the host come in as arguments. The end-to-end test `clients::requests` compares
+//! skep's responses with dockerd's, and lists where they differ on purpose.
 
 pub(crate) mod create;
 pub(crate) mod mounts;

@@ -1,8 +1,8 @@
 //! Docker's default seccomp profile, compiled to BPF once per set of capabilities.
 //!
 //! Compiling takes longer than everything else in starting a container (12-18 ms), and the result depends only on the
-//! capabilities. So the daemon compiles it and keeps the program in a file under the exec root, which helpers only
-//! load.
+//! capabilities. So the daemon compiles the profile once, and keeps the BPF program in a file in its runtime directory.
+//! The processes that start containers only load that file.
 
 mod custom;
 mod profile;

@@ -1,7 +1,8 @@
 //! Shortens a compiled seccomp filter by testing ranges of system call numbers instead of single numbers.
 //!
-//! libseccomp compares a call's number with each allowed number in turn. When a filter is loaded, the kernel runs it
-//! for every number, which then takes milliseconds. Most of the allowed numbers are consecutive.
+//! libseccomp compares a call's number with each allowed number in turn. When a filter is loaded, the kernel runs the
+//! filter once for every system call number, which takes milliseconds with so many comparisons. Ranges need far fewer
+//! comparisons, because most of the allowed numbers are consecutive.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Removes production's env files and secrets from the copy of a volume, before a preview stack gets that copy
-//! (ADR 0052).
+//! Removes a stack's env files and secrets from a copy of its volume. The copy is for a *preview*, a temporary clone of
+//! the stack, which must not get production's secrets (ADR 0052).
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
 //! Seeds a volume: copies the project files that a deploy has uploaded into a folder of the volume. [`Seed::steps`]
 //! decides which files to write.
 //!
-//! The record is written last, and every step may be repeated, so the next start completes an interrupted seeding.
+//! The record of the copied files is written last, and every step may be repeated. So if the copying is interrupted,
+//! the container's next start completes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;

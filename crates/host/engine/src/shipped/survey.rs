@@ -1,5 +1,8 @@
-//! Finds out which files tasks have changed or added in a volume. It reads only the project files that a deploy has
-//! copied there (the *seed*) and a few names beside them, so its time does not depend on the amount of data.
+//! Finds out which of the project files that a deploy has copied into a volume were changed by tasks, and whether tasks
+//! have added files.
+//!
+//! It reads only those project files, and lists a few other names in their folders. So its time does not depend on the
+//! amount of data in the volume.
 
 use std::collections::BTreeSet;
 use std::io;

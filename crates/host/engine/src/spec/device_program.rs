@@ -1,7 +1,9 @@
-//! Device rules of a container as a BPF program, because cgroup v2 has no files for them.
+//! Translates a container's rules for access to devices into a BPF program, which is the only way to enforce such rules
+//! on cgroup v2.
 //!
-//! Pure: rules in, instructions out. Each bit of an access (read, write, mknod) is decided by the last rule that names
-//! the device and the bit. If there is none, the last rule for all devices decides; without one, access is refused.
+//! This module only translates rules to instructions, and makes no system call. The program decides each kind of access
+//! (read, write, mknod) separately. The last rule that names the device and that kind of access wins. If no rule names
+//! both, the last rule for all devices wins. If that is missing too, access is refused.
 
 use oci_spec::runtime::{LinuxDeviceCgroup, LinuxDeviceType};
 

@@ -1,8 +1,9 @@
-//! OCI runtime configuration of a container, from Docker's defaults and the user's settings. Avoids some traps of
-//! libcontainer.
+//! Builds a container's OCI runtime spec from Docker's defaults and the user's settings. The spec avoids some pitfalls
+//! of libcontainer, the container runtime library.
 //!
 //! Pure: everything read from the host comes in as an argument, so that a spec can be tested as a value. Capabilities,
-//! seccomp, rlimits and `noNewPrivileges` are left out on purpose, because our executor sets them later.
+//! seccomp, rlimits and `noNewPrivileges` are left out on purpose, because `supervisor/executor.rs` sets them later,
+//! just before the container's command runs.
 
 pub(crate) mod capabilities;
 pub(crate) mod cdi;

@@ -1,9 +1,10 @@
-//! Resolves the target path of each mount in a container, and decides which mounts must be made after the root has
-//! changed.
+//! Resolves the target path of each mount in a container, and decides which mounts must be made after the container has
+//! switched to its own root file system.
 //!
-//! libcontainer fills `/dev` by paths of the host, before the root is changed. So no link may lead a mount onto `/`,
-//! `/dev` or `/proc`. The links of the image are resolved here. Links inside a volume can change at any time, so a
-//! mount below a volume waits in [`STAGE`], and the executor moves it once no path can lead out of the root.
+//! libcontainer, the runtime library, fills the container's `/dev` before that switch, using paths on the host. So a
+//! symbolic link must not redirect a mount onto `/`, `/dev` or `/proc`. This module resolves the links in the image.
+//! Links inside a volume can change at any time, so a mount whose target is inside a volume is first made in the folder
+//! [`STAGE`]. After the switch, when no path can lead out of the container, the mount is moved to its target.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! Limits on cgroup v2: the files of a group and their contents. Used for new containers and for updates.
+//! Converts a container's resource limits to the values of cgroup v2 files, such as `memory.max`. Used for new
+//! containers and for `docker update`.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! User and groups of a process: `user[:group]` of the image or the request, looked up in the container's own files
-//! (moby `user.GetExecUser`).
+//! Resolves the `user[:group]` of a container's process to numeric ids, from the container's own `/etc/passwd` and
+//! `/etc/group` (moby `user.GetExecUser`).
 
 use std::collections::BTreeSet;
 

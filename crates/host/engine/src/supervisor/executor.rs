@@ -1,9 +1,12 @@
 //! Last step inside the container: sets rlimits, seccomp filter and capabilities, then calls `execve`. Reports errors
 //! through a pipe.
 //!
-//! libcontainer hands over with all capabilities, because the spec names none. So the filter can be loaded without
-//! `no_new_privileges`, and for non-root users, too; the capabilities that Docker leaves to a process are set here.
-//! Runs in a process cloned from a single-threaded helper: it may allocate memory, and has nothing else of the daemon.
+//! libcontainer, the runtime library, calls this code with all capabilities, because skep's runtime spec does not
+//! restrict them. So the seccomp filter can be loaded without `no_new_privileges`, even for a user other than root.
+//! This code then reduces the capabilities to those that Docker would give the process.
+//!
+//! The process is a clone of a single-threaded helper process. So this code may allocate memory, but has no access to
+//! the daemon's state.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::{CStr, CString};

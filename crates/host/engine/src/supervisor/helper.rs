@@ -1,8 +1,9 @@
-//! Helper process: makes one call to libcontainer, sends the result back as one packet, and ends.
+//! A short-lived child process of the supervisor. It makes one call to libcontainer, the container runtime library,
+//! sends the result to the supervisor as one packet, and ends.
 //!
-//! It is a process of its own, because libcontainer changes the directory, makes the process undumpable, writes its oom
-//! score and may panic. libcontainer clones with `CLONE_PARENT`, so the container's init becomes a child of the
-//! *supervisor*.
+//! The call needs its own process, because libcontainer changes the working directory, makes the process undumpable,
+//! writes its OOM score and may panic. libcontainer clones with `CLONE_PARENT`, so the container's init becomes a child
+//! of the *supervisor*.
 
 use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};

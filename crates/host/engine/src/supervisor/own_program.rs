@@ -1,6 +1,7 @@
 //! Makes the supervisor run from a file that cannot be changed (CVE-2019-5736).
 //!
-//! Every process of a container begins as a copy of the supervisor, so the container can open its `/proc/self/exe`.
+//! Every process of a container begins as a fork of the supervisor. So a container could open the supervisor's binary
+//! through `/proc/self/exe`, and try to overwrite it.
 
 use std::ffi::CString;
 use std::fs::File;

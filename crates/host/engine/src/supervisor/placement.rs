@@ -1,8 +1,9 @@
-//! Cgroup of the supervisor. Service managers stop a unit by killing the processes in its cgroup, so the parent of all
-//! containers must not be in the daemon's.
+//! Moves the supervisor, which is the parent process of all containers, out of the daemon's cgroup. A service manager
+//! stops the daemon by killing every process in that cgroup.
 //!
-//! systemd identifies units by the cgroup v2 tree and, where controllers are on v1, by the hierarchy `name=systemd`.
-//! The runtime does not touch the latter, so containers inherit the supervisor's group there.
+//! systemd tracks a unit's processes in the cgroup v2 tree and, on hosts with v1 controllers, in the hierarchy
+//! `name=systemd`. The container runtime does not touch `name=systemd`, so in that hierarchy containers inherit the
+//! supervisor's cgroup.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Creates and enters a container's working directory, once its mounts are complete. It may lie in one of them.
+//! Creates and enters a container's working directory. This happens after all mounts are made, because the directory
+//! may be inside a mount.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Volume errors in moby's words.
+//! Errors of volume operations, with the same texts as dockerd's.
 
 use std::io;
 use std::path::PathBuf;

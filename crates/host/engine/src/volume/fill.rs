@@ -1,8 +1,10 @@
-//! Gives an empty volume the image's files: all of them or none, whenever the daemon is killed or the power fails.
+//! Copies the image's files into an empty volume. The volume gets all of the files or none, even if the daemon is
+//! killed or the power fails.
 //!
 //! A volume that has any file is never filled again, so half a copy would stay for ever. The files are therefore copied
-//! into a draft directory inside the volume, synced, and moved up only then. The next start of a container removes an
-//! unfinished draft, or moves the rest of a finished one. Nothing else in a volume is ever deleted or replaced.
+//! into a draft directory inside the volume, synced, and only then moved to the top of the volume. After an
+//! interruption, the next start of a container removes an incomplete draft, or moves the remaining files of a complete
+//! draft. Nothing else in a volume is ever deleted or replaced.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

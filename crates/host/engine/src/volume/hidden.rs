@@ -1,5 +1,5 @@
-//! Finds new or changed files of an image that a mounted volume hides. A volume is filled from the image only once, so
-//! it keeps the files of the first image after an update.
+//! Detects that a volume hides files that are new or changed in a container's image. A volume is filled from the image
+//! only once, so after an update of the image it still has the old files.
 
 use std::fs::File;
 use std::io::Read;

@@ -1,4 +1,5 @@
-//! Options of the local driver, and the mounts that they describe.
+//! Mounts a volume of the driver `local` as its options `type`, `device` and `o` describe, for example from an NFS
+//! server.
 
 use std::collections::BTreeMap;
 use std::ffi::CString;

@@ -1,5 +1,5 @@
-//! Moves one restored file or folder into a volume while tasks are using the volume. No link is followed, since a task
-//! may have made it.
+//! Moves one file or folder that was restored from a backup into a volume that tasks are using. No symbolic link in the
+//! volume is followed, since a task may have made the link.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;

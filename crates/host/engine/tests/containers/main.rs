@@ -1,6 +1,7 @@
-//! Tests with real busybox containers, as root: the engine and its supervisor, without networks.
+//! Tests of the engine with real busybox containers, as root and without networks. They include the supervisor, which
+//! is the parent process of all containers.
 //!
-//! Every known trap of libcontainer has a test here, named after it.
+//! Every known pitfall of libcontainer, the runtime library, has a test here that is named after the pitfall.
 
 #![allow(clippy::unwrap_used, reason = "a helper of tests may panic as a test may")]
 

@@ -1,4 +1,5 @@
-//! Tests of containers on a replicated volume. A tmpfs stands for the device.
+//! Tests of containers on a volume that is replicated between two nodes. A tmpfs stands in for the volume's DRBD
+//! device.
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use skep_engine::container::ExecConfig;

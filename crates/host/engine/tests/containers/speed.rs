@@ -1,5 +1,5 @@
-//! Duration of a container's whole life. `cargo xtask bench` checks the real limits, with a release build on an idle
-//! machine.
+//! Tests that creating, running and removing a container is not grossly slow. The strict time limits are checked by
+//! `cargo xtask bench`, with a release build on an idle machine.
 
 use skep_engine::bench::{cycles, median};
 

@@ -1,4 +1,5 @@
-//! A host with only cgroup v2, simulated in a mount namespace. Its groups are real, with or without their controllers.
+//! Test setup: simulates a host that has only cgroup v2, in a mount namespace. The cgroups are real, but the test
+//! machine may lack some of their controllers.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

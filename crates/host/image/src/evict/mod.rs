@@ -1,6 +1,6 @@
 //! Image eviction: when the disk is nearly full, removes images that came from a registry or from another host, and
-//! past builds of stacks. The module `choose` picks the images, and the caller says which images services and
-//! containers still need.
+//! outdated images that were built for a stack's earlier deploys. The module `choose` picks the images, and the caller
+//! says which images services and containers still need.
 
 mod choose;
 

@@ -1,8 +1,10 @@
 //! Keeps image layers intact across power failures, without making a pull wait until every unpacked file is synced.
 //!
-//! A layer is on disk twice: as its blob, and as the files unpacked from it. A request waits only for the blob, which
-//! is one file and has been on its way to disk since it was written. The kernel writes the other files in its own time.
-//! Then one sync of the file system, for which nobody waits, covers all new layers, and each gets the mark `synced`.
+//! A layer is stored twice: as its blob (the archive), and as the files unpacked from the blob. A pull waits only until
+//! the blob is synced. That is quick, because the blob is one file whose writeback has already begun. The kernel writes
+//! the unpacked files in its own time. Later, one background sync of the file system covers all new layers, and each
+//! layer gets a marker file, `synced`. When the daemon starts, it judges each layer by that mark, and by the boot id
+//! that was recorded when the layer was unpacked:
 //!
 //! | at a start, a layer has | it is |
 //! |---|---|

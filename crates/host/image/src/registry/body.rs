@@ -1,4 +1,5 @@
-//! Reads small responses of servers that may send anything.
+//! Reads a registry's short responses, such as tokens and errors. Size and time are limited, because the registry is
+//! not trusted.
 
 use reqwest::Response;
 

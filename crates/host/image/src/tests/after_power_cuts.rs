@@ -1,4 +1,4 @@
-//! Tests of layers that a power failure has damaged, under this release or an earlier one.
+//! Tests of layers that a power failure has damaged, including layers that an older version of skep wrote.
 
 use std::fs;
 use std::path::{Path, PathBuf};

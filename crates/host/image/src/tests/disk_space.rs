@@ -1,4 +1,5 @@
-//! Tests of what other hosts can write to a small disk, and of which images may be evicted.
+//! Tests of the image store on a small disk: layers from other hosts must not fill the disk, and only replaceable
+//! images may be evicted to free space.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};

@@ -1,4 +1,5 @@
-//! Tests of names, conflicts, and the objects that are removed together with an image.
+//! Tests of removing and pruning images: when an image is deleted, when its removal is refused, and which layers and
+//! parent images are deleted with it.
 
 use super::*;
 

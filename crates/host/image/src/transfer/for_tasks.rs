@@ -1,5 +1,5 @@
-//! Pulls the image of a task. It tries the registry with each known login, and if that fails, fetches another host's
-//! copy of the image.
+//! Pulls the image of a task. It tries the registry with each of the given credentials, and then without any. If that
+//! fails, it fetches the image from another host of the swarm.
 
 use skep_boxed::boxed;
 use skep_model::containers::reference::Reference;

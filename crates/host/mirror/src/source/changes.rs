@@ -1,7 +1,9 @@
-//! Detects source files that change while they are copied. In the last round, such a change is an error.
+//! Detects source files that change while they are copied. In the final round of copying, when all writers should have
+//! stopped, such a change is an error.
 //!
-//! A file gets a *stamp*, which lets the next round skip it, only if any later write is sure to show in its ctime (see
-//! `settled.rs`). The target reads all other files again in the next round.
+//! The next round may skip an unchanged file only if the file has a *stamp*, which is its inode number and ctime. A
+//! file gets a stamp only if any later write is sure to change its ctime (see `settled.rs`). Files without a stamp are
+//! read again in the next round.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Plans and applies the changes to the copy for one batch of the source's listing. All changes of a batch are planned
-//! before any is made, so that one sync of the undo journal covers them.
+//! Changes the receiving folder to match one batch of entries that the sender has listed.
+//!
+//! All changes of a batch are planned before any is made, so that the journal which can undo them is synced only once.
 
 use std::collections::BTreeSet;
 use std::os::fd::AsFd;

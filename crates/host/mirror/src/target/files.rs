@@ -1,6 +1,9 @@
-//! Brings the regular files of a batch up to date: compares older copies by hashes, then fetches the blocks that
-//! differ. The target hashes each block when the source's digest arrives, so both hosts read at the same time.
-//! The comparison changes nothing, so that a journal can record the old blocks before the fetch.
+//! Brings a batch of regular files up to date on the receiving host: compares the existing files with the source's by
+//! block hashes, and then fetches the blocks that differ.
+//!
+//! The receiver hashes each block when the source's hash of that block arrives, so both hosts read their disks at the
+//! same time. The comparison changes no file, so the undo journal can record the old blocks before the fetch overwrites
+//! them.
 
 use std::fs::File;
 use std::os::fd::AsFd;

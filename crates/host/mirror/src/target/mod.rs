@@ -1,8 +1,9 @@
 //! The receiving side of a folder copy. It drives the rounds, each of which brings the copy up to date once.
 //!
 //! A round has two passes over the source's listing. The first pass, the survey, removes what the source no longer has,
-//! and adds up the totals and the room that the copy needs. The second pass copies. A last round that follows another
-//! round skips the survey, to keep the pause short.
+//! and adds up the totals and the room that the copy needs. The second pass copies. The final round runs while the
+//! folder's writers are stopped. To keep that pause short, the final round skips the survey if an earlier round has
+//! run.
 
 mod batch;
 mod files;

@@ -1,4 +1,5 @@
-//! Compares the source's listing with the target's names and types, and plans each batch's changes.
+//! One pass over the sender's list of files: compares each entry's name and type with the receiving folder, and plans
+//! the changes to that folder in batches.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;

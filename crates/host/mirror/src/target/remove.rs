@@ -1,4 +1,5 @@
-//! Looks up and removes entries of the target, without recursion and without entering a mount.
+//! Looks up and removes files and subfolders in the receiving folder of a copy, without recursion and without entering
+//! a mount.
 
 use std::os::fd::OwnedFd;
 

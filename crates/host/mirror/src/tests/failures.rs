@@ -1,4 +1,5 @@
-//! Tests of broken connections, full targets and files that cannot be read.
+//! Tests of folder copies that meet a broken connection, a full disk on the receiving side, or a file that cannot be
+//! read.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -1,4 +1,4 @@
-//! Property tests: copies of generated file trees, with generated changes between the rounds.
+//! Property tests: a generated file tree is copied several times, with generated changes to the tree in between.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};

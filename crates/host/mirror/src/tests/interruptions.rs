@@ -1,5 +1,5 @@
-//! Fault injection for tests: simulates a kill of the calling thread's work after any chosen system call that changes
-//! the disk.
+//! Fault injection for tests: aborts the code under test after a chosen system call that changes the disk, as if the
+//! process had been killed there.
 
 use std::cell::RefCell;
 use std::io;

@@ -1,4 +1,5 @@
-//! Comparison of two folders by paths and whole contents. It shares no code with the copy.
+//! Compares two folders by their paths, metadata and whole contents, so that tests can check a copy. It shares no code
+//! with the copying that it checks.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

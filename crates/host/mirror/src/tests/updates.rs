@@ -1,5 +1,5 @@
-//! Tests of transactional updates of a copy when nothing interrupts them: their cost, the order of their steps, and the
-//! source's hooks.
+//! Tests of transactional updates of a copied folder when nothing interrupts them: how much they read and record, the
+//! order of their steps, and the callbacks that run on the sending side.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

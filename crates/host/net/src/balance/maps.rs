@@ -10,11 +10,12 @@
 //! ```
 //!
 //! Services with the same number of backends share a map and a rule. The choice is random, because with a shared
-//! counter a client that alternates between two services would always get the same backends. The chains of `rings` come
-//! earlier, and win.
+//! counter a client that alternates between two services would always get the same backends. A service may also have a
+//! chain of its own (see `rings`). Such a chain runs earlier, and takes precedence.
 //!
-//! The second chain makes changes hitless. A packet can run former rules against present maps, and find nothing. The
-//! kernel chooses the generation of the rules anew for each base chain, but not for a jump.
+//! The second chain repeats the rules, so that no packet is lost during an update. A packet can run the old rules
+//! against the new maps, and find no backend. The second chain then gives it the new rules. It must be a base chain,
+//! because the kernel looks up the current version of the rules for each base chain, but not after a jump.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;

@@ -7,11 +7,12 @@
 //! chain refuse { type filter hook output priority 0; ip daddr @balanced goto rejected }
 //! ```
 //!
-//! Networks with IPv6 have the same rules for it in a table of their own. Networks with many services have
-//! `maps` behind these rules.
+//! A network with IPv6 has the same rules for its IPv6 addresses, in a separate table. A network with many services
+//! also has the rules of the module `maps`, which run after these rules.
 //!
-//! A packet that still has a VIP as its destination after translation has no backend and is refused. (`reject` does
-//! nothing in a nat chain, and before translation it would cut the connections of draining backends.)
+//! If a packet's destination is still a VIP after address translation, the service has no backend, and the chain
+//! `refuse` rejects the packet. This needs a separate chain, because `reject` does nothing in a nat chain. The chain
+//! runs after translation, because otherwise it would cut the open connections to backends that are draining.
 
 pub(crate) mod affinity;
 pub(crate) mod maps;

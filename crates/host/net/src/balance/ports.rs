@@ -7,8 +7,11 @@
 //! chain services-out { type nat hook postrouting; ct status dnat ip saddr <own> ip daddr != <subnet> masquerade }
 //! ```
 //!
-//! A Service's address is also a VIP without backends, so the rules for VIPs note its use and refuse its other ports.
-//! A backend outside the overlay, such as a manager, cannot answer to the overlay's address: hence the last chain.
+//! A Service's address is also listed as a VIP without backends. So the rules for VIPs record that the container has
+//! used the address, and refuse the ports that the Service does not define.
+//!
+//! The chain `services-out` masquerades connections to backends outside the overlay network, such as a manager, because
+//! those backends cannot reply to an overlay address.
 
 use std::net::Ipv4Addr;
 use std::ops::Range;

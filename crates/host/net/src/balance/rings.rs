@@ -16,20 +16,21 @@
 //! Each ring has a chain, and so a counter of its own. With a shared counter, a client that alternates between two
 //! services would always get the same backends.
 //!
-//! Several rings share a map, because the kernel finds a map by comparing its name with those of all others. Not all
-//! rings share the same map, because for each new element the kernel looks at all rules that read the map.
+//! Several rings share a map, because many maps are slow: the kernel finds a map by comparing its name with the name of
+//! every other map. But one map for all rings would also be slow: for each new element, the kernel checks all rules
+//! that read the map.
 //!
-//! Most updates change only elements. When a rule is added, the kernel checks everything that any chain of the table
-//! leads to, which takes a millisecond for a thousand services; for elements it does not. That is why a few backends
-//! have twelve places: their number can change without a new rule.
+//! Most updates change only map elements, which is cheap. Adding a rule makes the kernel validate everything that the
+//! table's chains lead to, which takes a millisecond for a thousand services. So a ring with few backends has twelve
+//! places, in which the backends repeat. The number of backends can then change without a new rule.
 //!
-//! A large ring has spare places, and its backends keep theirs. So a change costs the kernel a rule and a few elements,
-//! however many backends there are.
+//! A large ring has spare places, and each backend keeps its place when other backends come or go. So a change costs
+//! the kernel a rule and a few elements, however many backends there are.
 //!
-//! The second lookup makes a swap hitless. A changed element is removed and added again; a packet that looks between
-//! the two, in the old generation, finds neither, and its next lookup uses the new generation. For the same reason,
-//! places that a former rule may still read keep valid backends until the next update. Only then can another ring have
-//! them.
+//! The chain `output` looks up `@vips` twice, so that no packet is lost during an update. An update removes a changed
+//! element and adds it again. A packet's first lookup may find neither the old nor the new element, but its second
+//! lookup then finds the new one. For the same reason, places that a replaced rule may still read keep valid backends
+//! until the next update. Only then can another ring use those places.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Spec of Docker's default network (`docker0`), from dockerd's options and from a bridge that exists already.
+//! Builds the spec of Docker's default network (`docker0`) from the daemon's options, such as `bip`. If the bridge
+//! exists already, the network keeps the bridge's subnet by default.
 
 use ipnet::Ipv4Net;
 use skep_model::worker::sandbox::LocalNetworkSpec;

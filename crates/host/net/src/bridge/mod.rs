@@ -1,7 +1,8 @@
 //! Networks that exist on this host only, their subnets, and the Linux bridges that carry them.
 //!
-//! [`Networks`] has the networks and their rules (names, pools, addresses, endpoints) as a value; [`driver`] creates
-//! them in the kernel; [`rules`] and [`rules6`] are their firewall. Must not know about overlays or containers' files.
+//! [`Networks`] holds the networks as plain data: their names, address pools, addresses and endpoints. [`driver`]
+//! creates the networks in the kernel. [`rules`] and [`rules6`] are the firewall rules for IPv4 and IPv6. This module
+//! must not know about overlays or containers' files.
 
 pub(crate) mod default;
 pub(crate) mod driver;

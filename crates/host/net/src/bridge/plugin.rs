@@ -1,7 +1,9 @@
-//! Networks of plugins (libnetwork's remote drivers), of one host. skep assigns the addresses. The plugin creates an
-//! interface for each container, which skep moves into the container and configures.
+//! Single-host networks that a network plugin provides (libnetwork's remote drivers).
 //!
-//! All functions block, on a thread of the runtime.
+//! skep assigns the addresses. The plugin creates an interface for each container, which skep moves into the container
+//! and configures.
+//!
+//! All functions block, and run on a thread of the tokio runtime.
 
 use std::io;
 use std::os::fd::AsFd;

@@ -6,8 +6,9 @@
 //! srcnat   masquerade: out of a bridge, and back into it by a published port
 //! ```
 //!
-//! [`crate::publish`] relays connections from the host itself, datagrams, and ports of containers without IPv6: `::1`
-//! cannot be translated, and a datagram's translation would outlive its container.
+//! These rules leave three cases to the userland proxy (see [`crate::publish`]): connections from the host itself, UDP
+//! datagrams, and ports of containers without IPv6. The kernel cannot translate the address `::1`, and the conntrack
+//! entry of a UDP flow would outlive its container.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,6 @@
-//! Applies a network plan to the kernel, step by step in a fixed order. The steps for the load balancers, the routing
-//! mesh and conntrack are in this file.
+//! Brings the kernel in line with the *plan*, which is the wanted state of this host's swarm networking.
+//!
+//! The steps run in a fixed order. Those for the load balancers, the routing mesh and conntrack are in this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -2,7 +2,8 @@
 //! slow down every container's start.
 //!
 //! These networks are balanced by [maps](crate::balance::maps), which are computed once for all containers of the host.
-//! A container gets chains, and with them strict round robin, only for the services that it has used.
+//! The maps choose a backend at random. Once a container has used a service, the container also gets a chain for that
+//! service, which balances by strict round robin.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};

@@ -1,5 +1,7 @@
-//! Creates and removes the overlay networks that a plan asks for. It also updates the tunnel that carries encrypted
-//! overlays, and the filter that accepts VXLAN frames only from members of the swarm.
+//! Creates the overlay networks that this host should have, and removes the others.
+//!
+//! It also updates the tunnel that carries encrypted overlays, and the filter that accepts VXLAN frames only from
+//! members of the swarm.
 
 use std::collections::BTreeSet;
 use std::io;

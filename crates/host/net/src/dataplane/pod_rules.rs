@@ -1,4 +1,5 @@
-//! The rules that a container has only on the network of Kubernetes' pods: the ports of Services, and its firewall.
+//! The extra nftables rules of a container on the Kubernetes pod network: load balancing for the ports of Services, and
+//! the pod's firewall.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,8 +1,8 @@
 //! Repairs the network configuration in the kernel after another program has changed it.
 //!
-//! Each part of the data plane drops its record of the objects that are missing in the kernel. Then the last plan is
-//! applied again, which creates those objects. Nothing is created here that `apply` does not create. Must not know what
-//! a plan is for.
+//! First, each part of the data plane forgets the objects that it has created but that are now missing in the kernel.
+//! Then the last network plan (the wanted state) is applied again, which recreates those objects. So a repair creates
+//! only what `apply` creates. This module must not know what a plan is for.
 
 use super::{ApplyReport, State};
 

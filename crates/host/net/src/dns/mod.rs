@@ -1,14 +1,14 @@
 //! The embedded DNS server of containers, at 127.0.0.11 as in Docker. The daemon serves it in every container that is
-//! on a network with names.
+//! on a network other than the default bridge.
 //!
 //! ```text
 //! container: query to 127.0.0.11:53 --dnat--> socket bound inside the namespace, served here
 //!     answer(zones, question) -> ours: reply | not ours: forward from the host's namespace, reply as it came
 //! ```
 //!
-//! Decides sockets, wire format and forwarding. Must not know which names there are: that is up to [`Names`]. The
-//! sockets are not on port 53 itself, which a container's own server may need. They keep the namespace alive, so
-//! [`Resolver::stop`] must come before its removal.
+//! This module handles the sockets, the wire format and forwarding. It must not know which names exist: [`Names`]
+//! provides them. The sockets do not use port 53, because a DNS server in the container may need that port. The sockets
+//! keep the container's network namespace alive, so [`Resolver::stop`] must be called before the namespace is removed.
 
 mod forward;
 mod lookups;

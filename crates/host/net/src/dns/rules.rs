@@ -1,5 +1,5 @@
-//! nftables rules that redirect a container's DNS queries, to 127.0.0.11 or to the Service `kube-dns`, to the daemon's
-//! resolver sockets.
+//! nftables rules that redirect a container's DNS queries to the sockets of the daemon's resolver. They match queries
+//! for 127.0.0.11 and for the Kubernetes Service `kube-dns`.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Conversion between DNS messages and our questions and answers.
+//! Parses the DNS queries of containers, and encodes the resolver's replies.
 
 use std::net::IpAddr;
 

@@ -7,11 +7,13 @@
 //! -A SKEP-ab12 -o docker0 -j ACCEPT
 //! ```
 //!
-//! A packet that one table drops is lost, whatever the others decide. ufw, former dockerds and many administrators let
-//! FORWARD drop what no rule accepts, so that very chain must accept our packets. A table of our own decides which of
-//! them really reach a container ([`crate::bridge::rules`]); a drop there is just as final.
+//! A packet that one table drops is lost, whatever the other tables decide. ufw, former dockerds and many
+//! administrators set the policy of FORWARD to drop. So FORWARD itself must accept the containers' packets. skep's own
+//! table ([`crate::bridge::rules`]) then decides which of these packets really reach a container, since a drop in that
+//! table is just as final.
 //!
-//! The rules have only expressions that iptables itself writes: it refuses to list a table with any other.
+//! The rules use only expressions that iptables itself writes, because iptables refuses to list a table that contains
+//! other expressions.
 
 use crate::nft::Place;
 use crate::nft::edit::{Edit, batch};

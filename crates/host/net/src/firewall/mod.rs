@@ -1,7 +1,7 @@
 //! Gets containers' packets through firewalls that skep does not own: ufw, firewalld, or rules from a former dockerd or
 //! an administrator.
 //!
-//! - [`forward`]: our rules in iptables' chain FORWARD, which ufw and Docker let drop what no rule accepts;
+//! - [`forward`]: adds our rules to iptables' chain FORWARD, whose policy ufw and Docker set to drop;
 //! - [`firewalld`]: asks firewalld to accept our bridges;
 //! - [`obstacles`]: finds and reports rules in any other table that drop our packets;
 //! - [`settings`]: does the same for causes outside nftables;

@@ -1,4 +1,4 @@
-//! Other programs' rules, as read from the kernel.
+//! Reads other programs' nftables rules from the kernel, so that skep can find the rules that drop its packets.
 
 use std::collections::BTreeMap;
 

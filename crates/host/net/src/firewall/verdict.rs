@@ -1,8 +1,9 @@
-//! Prediction of what a ruleset does with a packet, without sending one.
+//! Predicts what a firewall ruleset does with a packet, without sending a packet.
 //!
 //! Rules are run as the kernel runs them, on a packet of which only some parts are known. A rule that tests an unknown
-//! part may or may not match. Only what is certain counts: a packet is not called dropped if some rule may have
-//! accepted it before, nor if the rule that drops it may not match, since such rules are made on purpose.
+//! part may or may not match. A packet is reported as dropped only if that is certain: the dropping rule must surely
+//! match, and every earlier accepting rule must surely not match. Rules that match only some packets are assumed to be
+//! intentional.
 
 use std::net::Ipv4Addr;
 

@@ -1,5 +1,5 @@
-//! The host's part in the network of Kubernetes pods: its firewall rules as their gateway, and a DNS resolver for the
-//! pods that use the host's own network.
+//! Sets up the host's firewall rules for its role as the gateway of Kubernetes pods. It also runs a DNS resolver for
+//! the pods that use the host's own network.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Checks whether a host can safely become the gateway of its Kubernetes pods. For example, the pods' subnet must not
-//! hide a LAN.
+//! overlap the host's LAN.
 
 use std::collections::BTreeSet;
 use std::io;

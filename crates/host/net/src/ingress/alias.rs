@@ -1,9 +1,9 @@
 //! Stateless address translation between the host and the ingress network. The host reaches each endpoint of that
 //! network by an *alias*: an address in 240.0.0.0/4, which no network uses.
 //!
-//! With its own subnet, the ingress network would hide whatever else has these addresses: a gateway, a name server,
-//! another interface of the host. So the addresses in packets and ARP messages are rewritten as they pass the host's
-//! interface on the ingress network:
+//! If the host had a route to the ingress network's real subnet, it could no longer reach anything else with an address
+//! in that subnet: a gateway, a name server, another interface of the host. So the addresses in packets and ARP
+//! messages are rewritten as they pass the host's interface on the ingress network:
 //!
 //! ```text
 //!   host's namespace                               ingress network 10.0.0.0/24

@@ -1,5 +1,5 @@
-//! Routing mesh rules for backends that are pods on a host's own network. The plan identifies such a pod by the address
-//! of its host's *leg*, which is that host's interface on the ingress network.
+//! Routing mesh rules for backends that are pods on a host's own network. The mesh reaches such a pod at the address of
+//! its host's *leg*, which is that host's interface on the ingress network.
 //!
 //! ```text
 //!   client -> other host:30080 --dnat, masquerade--> leg of the pod's host:8123 --dnat--> the pod's host:8123

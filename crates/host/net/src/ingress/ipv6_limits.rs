@@ -1,8 +1,8 @@
-//! Blocks IPv6 clients on a port that is limited to some source ranges, if a pod on the host's network listens on that
-//! port itself.
+//! Blocks IPv6 clients on a published port that allows only certain client addresses. This is needed only where a pod
+//! on the host's network listens directly on that port.
 //!
-//! The ranges name IPv4 addresses, so no IPv6 client is allowed. All other ports need no rule: there the relay process
-//! has the socket, and turns IPv6 clients away.
+//! The allowed ranges are IPv4 addresses, so no IPv6 client is allowed. On all other restricted ports, skep's userland
+//! proxy (the relay) owns the socket and refuses IPv6 clients itself.
 
 use super::Ports;
 use crate::nft::{

@@ -11,8 +11,8 @@
 //! connection, which it recognizes by the MAC ([`task`]). The host's own namespace sees the ingress network under
 //! translated addresses, so that it hides no network of the host ([`alias`]).
 //!
-//! The module `relay` carries what rules cannot translate: all traffic of IPv6 clients, TCP connections to ports
-//! whose tasks want a PROXY protocol header, and ports with backends outside the swarm.
+//! The module `relay`, a userland proxy, carries what nftables cannot forward: all traffic of IPv6 clients, TCP
+//! connections to ports whose tasks want a PROXY protocol header, and traffic to backends outside the swarm.
 //!
 //! Decides the rules ([`rules`]), the leg ([`leg`]) and the reserved ports (`reserve`). Must not know which services
 //! there are.

@@ -1,5 +1,8 @@
-//! Reservation of published ports. The daemon binds them, so that another process that wants one gets an error instead
-//! of no connections. These sockets receive only what no rule translates, and the relay serves them.
+//! Reserves the published ports by binding sockets to them. Another process that tries to bind such a port then gets an
+//! error, instead of a socket that never receives a connection.
+//!
+//! These sockets receive only the traffic that nftables cannot forward, such as that of IPv6 clients. skep's userland
+//! proxy (the relay) serves that traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -17,16 +17,18 @@
 //! ip rule fwmark <bit and index> lookup <1000 + index>;  table 1000 + index: default via <address of that host's leg>
 //! ```
 //!
-//! The client's address does not tell which host tracks the connection, but the MAC of the first packet does. It is
-//! stored as the connection's mark. Answers go to a gateway that does not exist, whose MAC is then replaced with that
-//! of the host.
+//! The client's address does not tell which host has forwarded the connection, but the source MAC of the first packet
+//! does. So the rules store that host's index in the connection's mark. Replies are routed to a gateway that does not
+//! exist, and the gateway's MAC is then replaced with the MAC of the forwarding host.
 //!
-//! A client may use one source port with several hosts at once, and they may all choose the same task. So connections
-//! are also told apart by host: its index is the conntrack zone of incoming packets. If two would look alike to the
-//! task's process, conntrack gives the later one another source port, which is seen only in this namespace.
+//! A client may use one source port with several hosts at once, and those hosts may all choose the same task. So the
+//! forwarding host's index is also the conntrack zone of incoming packets, which keeps the connections apart. If two
+//! connections would look alike to the task's process, conntrack gives the later connection another source port, which
+//! is seen only in this namespace.
 //!
-//! A UDP server that is bound to no address answers from the one that its default route suggests, before any mark is
-//! known. So datagrams to it are translated to arrive at that address, and its answers are translated back.
+//! A UDP server that is bound to the wildcard address replies from the address of its default route, because the source
+//! is chosen before the mark is known. So incoming datagrams are translated to arrive at that address, and the server's
+//! replies are translated back.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Tests against the real kernel, in namespaces of their own.
+//! Tests of the rtnetlink requests against the real kernel, in separate network namespaces.
 
 use std::os::fd::AsFd;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Encoding of the difference between two tables as one transaction.
+//! Encodes the nftables transaction that turns the old version of a table into the new version.
 //!
 //! The kernel demands an order within a transaction: a name must exist before it is used, and must be unused before it
 //! is removed. So: table, new sets, new chains, rules, elements removed and added, chains removed, sets removed.

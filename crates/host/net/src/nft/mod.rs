@@ -4,11 +4,11 @@
 //! Table (value) --encode::difference(old, new)--> Batch (bytes) --NftSocket::send--> kernel, all or nothing
 //! ```
 //!
-//! Our own tables are written whole. Tables that others write, too, are read ([`read`]) and changed rule by rule
-//! ([`edit`]).
+//! skep's own tables are written whole. In a table that skep shares with other programs, the rules are read ([`read`])
+//! and changed one by one ([`edit`]).
 //!
-//! Decides what the bytes are. Must not know what a ruleset is for. Read [`expr`] for the expressions of a rule, then
-//! [`encode`] for the order of a transaction.
+//! This module decides how a ruleset is encoded, and must not know what the ruleset is for. Read [`expr`] for the
+//! expressions of a rule, then [`encode`] for the order of a transaction.
 
 pub mod address;
 pub mod condition;

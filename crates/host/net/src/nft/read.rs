@@ -1,6 +1,7 @@
-//! Reading of all present nf_tables rules, other programs' too: chains, rules and sets as values.
+//! Reads the kernel's current nftables chains, rules and sets into Rust values, including those of other programs.
 //!
-//! Only what [`Expr`] and [`Condition`] have is decoded. Of all others, only the name is kept.
+//! An expression is decoded only if [`Expr`] or [`Condition`] can represent it. For any other expression, only its name
+//! is kept.
 
 use super::condition::Condition;
 use super::encode::message;

@@ -1,4 +1,5 @@
-//! Rulesets in the real kernel: it accepts what the encoder writes, and `nft` prints what was meant.
+//! Tests that the real kernel accepts the rulesets that skep encodes, and that `nft list ruleset` then prints the
+//! intended rules.
 
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, OwnedFd};

@@ -1,8 +1,8 @@
-//! Type information that `nft list` needs to print a set so that it can be loaded again. The kernel stores these bytes
-//! without looking at them.
+//! Encodes the *user data* of an nftables set: type information that `nft list` needs to print the set in a form that
+//! can be loaded again. The kernel stores these bytes without looking at them.
 //!
-//! Each part is a type, a length and a value, with numbers in the CPU's order (libnftnl's `udata.h`, nftables'
-//! expressions).
+//! The data is a series of fields, each with a type, a length and a value. Numbers are in the CPU's byte order. The
+//! format follows libnftnl's `udata.h` and nftables' expressions.
 
 use super::{DataType, Set};
 

@@ -1,8 +1,8 @@
 //! Notifications about changes to a namespace's rules by other programs.
 //!
-//! The kernel reports every change to all listeners, with the port number of the netlink socket that made it. All our
-//! sockets have numbers of one range ([`OWN_PORTS`]), whose reports a filter in the kernel drops. So only other
-//! programs wake this daemon, never its own reaction to them.
+//! The kernel reports every change to all listeners, with the port number of the netlink socket that made it. All of
+//! skep's sockets have port numbers in one range ([`OWN_PORTS`]), and a socket filter drops the reports from that
+//! range. So the daemon is woken only by other programs' changes, and never by its own.
 
 use std::io;
 use std::os::fd::AsFd;

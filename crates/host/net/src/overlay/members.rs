@@ -14,12 +14,13 @@
 //!
 //! The rules hold for all addresses of this host, since VXLAN listens on all of them. Forwarded frames are not ours.
 //!
-//! Each connection inside an overlay has a source port of its own outside. If it were tracked, it would take time and
-//! an entry in the host's connection table, which can fill up. A firewall that accepts packets to the port accepts
-//! these frames. One that accepts only new *connections* to it does not: it needs `ct state new,untracked`.
+//! Each connection inside an overlay gets its own UDP source port in the outer VXLAN packets. Tracking these packets
+//! would cost time, and entries in the host's connection table, which can fill up. A firewall rule that accepts all
+//! packets to the VXLAN port accepts the untracked packets too. A rule that accepts only new *connections* does not: it
+//! needs `ct state new,untracked`.
 //!
 //! VXLAN itself accepts a frame from any sender. Other networks (VNIs) on the port belong to other programs and are
-//! left alone. Encrypted overlays have no VXLAN: their keys tell whose a frame is.
+//! left alone. Encrypted overlays need no such rules: they do not use VXLAN, and their keys authenticate the sender.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

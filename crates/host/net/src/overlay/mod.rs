@@ -5,10 +5,10 @@
 //!   udp :4789 <--- vx-1a2b3c4d --- br0 --- ep-0123456789ab <------> eth0  02:42:<address>
 //! ```
 //!
-//! The VXLAN link is created in the host's namespace and then moved, so that its outer packets leave from there. It
-//! learns nothing, and answers ARP requests and neighbour solicitations itself: the plan gives it every remote
-//! endpoint, and no broadcast leaves the host. An endpoint's MAC follows from its address, so remote ARP caches stay
-//! right when a task moves.
+//! The VXLAN link is created in the host's namespace and then moved, so that its outer packets leave from the host's
+//! namespace. The link learns no addresses, because the daemon gives it every remote endpoint. It answers ARP requests
+//! and neighbour solicitations itself, so no broadcast leaves the host. An endpoint's MAC is computed from its IP
+//! address, so remote ARP caches stay right when a task moves.
 //!
 //! An encrypted overlay has a TAP interface instead of the VXLAN link, and never both; see `tunnel`.
 //!

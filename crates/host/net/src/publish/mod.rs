@@ -1,8 +1,9 @@
 //! Published ports of containers: chooses a host port, reserves it by binding a socket, and releases it.
 //!
-//! An IPv4 socket receives nothing: [`crate::bridge::rules`] redirect packets before they reach it. It keeps other
-//! programs from taking the port, and shows if another program already has it. An IPv6 socket does receive what no rule
-//! translates, and [`crate::relay`] serves it. Must not know about rules.
+//! The IPv4 socket receives nothing, because the nftables rules in [`crate::bridge::rules`] redirect packets before
+//! they reach the socket. Binding the socket only keeps other programs from taking the port, and fails if another
+//! program already has the port. The IPv6 socket does receive the traffic that nftables cannot forward, and the
+//! userland proxy ([`crate::relay`]) serves that traffic. This module must not know about the rules.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,6 @@
-//! Published IPv6 ports of containers. The relay process serves them for traffic that no nftables rule can translate:
-//! from IPv6 to IPv4, or from `::1`. As with Docker's userland proxy, the container sees the host as its client.
+//! Binds the published IPv6 ports of containers, and hands them to skep's userland proxy (the relay). The relay carries
+//! the traffic that nftables cannot forward: from IPv6 to IPv4, or from `::1`. As with Docker's userland proxy, the
+//! container sees the host as its client.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Relay of UDP datagrams from ports of the host to IPv4 backends, where no rule translates them. As with Docker's
+//! Relays UDP datagrams from ports of the host to IPv4 backends when nftables cannot forward them. As with Docker's
 //! userland proxy, the backend sees the host as its client. The client gets answers from the address that it wrote to.
 //!
 //! A client keeps its backend while datagrams flow and the port still has that backend.

@@ -1,13 +1,14 @@
-//! The relay: a userland proxy for traffic to published ports that nftables cannot translate. It carries traffic from
-//! IPv6 clients to IPv4 backends, connections that must begin with a PROXY protocol header, and traffic to machines
-//! outside the swarm.
+//! The relay: a userland proxy that serves published ports when nftables cannot forward their traffic. It carries
+//! traffic from IPv6 clients to IPv4 backends, connections that must begin with a PROXY protocol header, and traffic to
+//! machines outside the swarm.
 //!
 //! ```text
 //!   client --> host:8080 --> skep-relay --> a task on the ingress network, or a container on a bridge
 //! ```
 //!
-//! The daemon binds the sockets, and a companion process serves them, so that the traffic outlives the daemon (ADR
-//! 0035). Decides which backend gets a client, and when to give up. Must not know why a port is relayed.
+//! The daemon binds the sockets, and a separate process serves them, so that traffic goes on while the daemon is down
+//! (ADR 0035). This module decides which backend gets a client, and when to give up on a backend. It must not know why
+//! a port is relayed.
 //!
 //! Read first: [`Relay`] (the daemon's side), then [`RelayService`] (the process).
 

@@ -1,5 +1,5 @@
-//! Tests of the relay (the userland proxy): ports follow their backends, and survive restarts of the daemon and of the
-//! relay.
+//! Tests of the relay (the userland proxy): a port forwards to its current backends, and survives restarts of the
+//! daemon and of the relay.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

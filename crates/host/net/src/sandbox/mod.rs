@@ -1,5 +1,5 @@
-//! A *sandbox* is a container's network namespace with its interfaces. These modules have its record, its generated
-//! `/etc/hosts` and `/etc/resolv.conf`, and the names that it resolves.
+//! A *sandbox* is a container's network namespace with its interfaces. These modules cover a sandbox's record on disk,
+//! its generated `/etc/hosts` and `/etc/resolv.conf`, and the names that it resolves.
 //!
 //! The record is in `<exec_root>/net/<container id>.json`, from which a restarted daemon adopts the sandbox. `host`
 //! creates and removes sandboxes.

@@ -1,4 +1,5 @@
-//! Names that a container can resolve: the zones of its networks at the time of the question.
+//! The DNS names that a container can resolve. Each query is answered from the current names on the container's
+//! networks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

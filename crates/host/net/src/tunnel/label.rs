@@ -1,5 +1,5 @@
-//! The header that precedes every tunnel datagram under the setting `network.anywhere`. This *label* names the sender
-//! and the receiver, because behind NAT an address no longer identifies a host.
+//! The *label*: a header before every tunnel datagram when the setting `network.anywhere` is on. It names the sending
+//! and the receiving host, because behind NAT an address does not identify a host.
 //!
 //! ```text
 //!   0      version 2 (high four bits), cargo (low four)
@@ -7,7 +7,9 @@
 //!   3..5   number of the receiver
 //! ```
 //!
-//! A relay reads only the label. Both numbers are part of the key, so a changed label makes the datagram unreadable.
+//! The cargo field says what follows the label, such as a network's datagram or a ping. A host that relays a datagram
+//! for two other hosts reads only the label. The encryption key is derived from both host numbers, so a datagram with a
+//! changed number cannot be decrypted.
 
 use skep_model::networking::anywhere::HostNumber;
 

@@ -7,14 +7,16 @@
 //! ```
 //!
 //! An encrypted network has no VXLAN link, so none of its frames can leave or enter in the clear. Without a key,
-//! nothing is carried. The tunnel has a `process` of its own. The plan tells which host has which MAC; nothing is
-//! learned or flooded, and the tunnel itself answers ARP requests and neighbour solicitations. `seal` and `open` decide
-//! what is sent and accepted, and know neither socket nor clock; `wire` is the format.
+//! nothing is carried. The tunnel has a `process` of its own. The network plan from the swarm says which host has which
+//! MAC, so no address is learned and no frame is flooded. The tunnel itself answers ARP requests and neighbour
+//! solicitations. The modules `seal` and `open` decide what is sent and accepted, and use neither a socket nor a clock.
+//! The module `wire` defines the format.
 //!
-//! With `network.anywhere`, all overlays are carried here. Hosts are then known by their addresses on the hosts'
-//! network, datagrams have a `label`, and `steering` knows the real address of the moment.
+//! With the setting `network.anywhere`, which supports hosts behind NAT, the tunnel carries all overlays. Each host is
+//! then identified by a fixed address on a virtual network of the hosts. Each datagram has a `label` that names its
+//! sender and receiver, and the module `steering` tracks each host's current real address.
 //!
-//! Decides how frames travel. Must not know where keys come from or when they change.
+//! This module decides how frames travel. It must not know where keys come from or when they change.
 
 mod arp;
 mod channel;

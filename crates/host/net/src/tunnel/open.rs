@@ -1,10 +1,10 @@
 //! Decrypts and authenticates the tunnel's datagrams from one peer on one network. An *association* is one side's
 //! session, with a random id and a key of its own.
 //!
-//! A datagram is accepted if the peer sealed it for this side's present association and it was not received before.
-//! Each association belongs to one association of the peer: when the peer starts a new one, so does this side. So
-//! datagrams that were recorded or held back during an earlier association are never accepted. A peer that addresses an
-//! earlier association is told the present one, in a sealed datagram.
+//! A datagram is accepted only once, and only if the peer encrypted it for this host's current association. When the
+//! peer starts a new association, this host starts a new one too. So datagrams that were recorded or delayed during an
+//! earlier association are never accepted. If the peer addresses an earlier association, this host answers with an
+//! encrypted datagram that names the current association.
 
 use std::collections::{BTreeMap, VecDeque};
 

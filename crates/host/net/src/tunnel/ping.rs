@@ -1,7 +1,8 @@
 //! Encrypts and decrypts the pings with which hosts test the network paths between them.
 //!
-//! After the label come the key's generation, 16 random bytes, the sealed message and its tag. The random bytes give
-//! each message a key of its own, so a ping needs no handshake. `skep_paths` makes replays harmless.
+//! A ping begins with the header that names its sender and receiver (see `label`). Then come the key's generation
+//! number, 16 random bytes, the encrypted message and its authentication tag. The random bytes give each message a key
+//! of its own, so a ping needs no handshake. The crate `skep_paths` makes replayed pings harmless.
 
 use aws_lc_rs::aead::{Aad, LessSafeKey};
 use skep_model::networking::network::NetworkKeys;

@@ -1,4 +1,5 @@
-//! UDP socket between the hosts. Each call sends or receives many datagrams.
+//! The UDP socket over which the encrypted tunnel exchanges datagrams with other hosts. Each call sends or receives
+//! many datagrams.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};

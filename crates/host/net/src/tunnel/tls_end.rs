@@ -1,7 +1,7 @@
-//! Carries the tunnel's datagrams to a peer over a TLS connection of the daemon. The tunnel sees this connection as one
-//! more UDP address of the peer, on loopback.
+//! A relay between the UDP tunnel and the daemon's TLS connection to a peer. The relay is a UDP socket on loopback,
+//! which the tunnel treats as another address of that peer.
 //!
-//! The connection carries batches: sealed datagrams, each after its length in two big-endian bytes.
+//! The connection carries batches: encrypted datagrams, each preceded by its length (two bytes, big-endian).
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -1,4 +1,5 @@
-//! Test setup: a host in a network namespace of its own, with a `Net`, and a neighbour outside.
+//! Test setup: two connected network namespaces. One is a host that runs this crate's `Net`, and the other is an
+//! outside machine.
 
 #![allow(unreachable_pub, dead_code, reason = "shared by several test binaries")]
 

@@ -1,10 +1,12 @@
-//! Messages between the daemon and a companion. Different builds exchange them, so the format must never change.
+//! Messages between the daemon and a *companion*, a helper process that outlives the daemon. The two may be different
+//! builds of skep, so the format must never change.
 //!
 //! ```text
 //!   kind (1 byte) | length of the body | length of the names | body | names of the sockets, one a line
 //! ```
 //!
-//! Lengths have four bytes, big-endian. The sockets follow in batches, each attached to one byte.
+//! Lengths have four bytes, big-endian. A message can pass open sockets to the other process. Their descriptors follow
+//! the message in batches, and each batch is attached to one byte.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};

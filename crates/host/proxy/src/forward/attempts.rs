@@ -1,4 +1,4 @@
-//! Gets a response from some backend of a balancer.
+//! Sends a request to one of a service's backends, and tries again if that fails.
 //!
 //! A request that no backend has seen is always tried again. One that a backend may have seen is repeated only if it
 //! is idempotent and its whole body is in memory.

@@ -1,4 +1,5 @@
-//! Sends a request to a service. Weighted and mirrored services pass it on to others, until it reaches a balancer.
+//! Forwards a request to a service of the proxy's configuration. As in Traefik, a weighted or mirroring service passes
+//! the request on to other services, until a load balancer picks a backend.
 
 mod attempts;
 mod metered;

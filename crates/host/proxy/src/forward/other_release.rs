@@ -1,5 +1,7 @@
-//! During a deploy, asks a task of the other release for a script, style or image that the first task lacks. The names
-//! of such files often contain a hash, so only the release that has served the page has them.
+//! During a deploy, old and new tasks of a service run side by side. If a task lacks a requested script, style sheet or
+//! image, the proxy asks a task of the other version.
+//!
+//! The names of such files often contain a hash, so only the version that has served the page has the files.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! TLS: the certificate for a name, clients' certificates, passthrough and ACME challenges.
+//! Tests of the proxy's TLS: which certificate is served for a name, client certificates, passthrough and ACME
+//! challenges.
 
 use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;

@@ -1,4 +1,5 @@
-//! Generated exchanges and regular expressions, sent through this proxy and through Traefik, which must agree.
+//! Compares this proxy with a real Traefik. Both get the same generated requests, responses and regular expressions,
+//! and must behave alike.
 //!
 //! `SKEP_TRAEFIK_SEED` and `SKEP_TRAEFIK_ROUNDS` choose the cases. The generators leave out what
 //! `docs/reference/proxy.md` lists as different on purpose.

@@ -1,4 +1,5 @@
-//! The swarm's own certificate authorities: one for private names, one for the identities of services.
+//! The swarm's own certificate authorities. One issues certificates for non-public domain names such as `app.internal`.
+//! The other issues the certificates with which services identify themselves.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! TLS from the proxy to servers.
+//! The TLS configuration with which the proxy verifies the certificates of its backends.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,4 +1,5 @@
-//! Signs the certificates that users ask for: with their own key, or with that of a user's authority.
+//! Signs the certificates that users request. A certificate is either self-signed, or signed by a certificate authority
+//! that belongs to the user.
 
 use std::time::Duration;
 

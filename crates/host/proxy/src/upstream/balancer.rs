@@ -1,4 +1,5 @@
-//! The backends of one service. A balancer outlives changes of the configuration, and its connections with it.
+//! The load balancer of one service, with the service's backends. The balancer and its open connections are kept when
+//! the proxy's configuration changes.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,5 @@
-//! The parts of HTTP/2's header compression (RFC 7541) that finding a path and adding a header need.
+//! A partial implementation of HPACK, HTTP/2's header compression (RFC 7541). It does just enough to find a request's
+//! path and to add a header.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;

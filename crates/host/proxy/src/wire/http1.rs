@@ -1,6 +1,7 @@
-//! Finds the request lines in a stream of HTTP/1, by following the lengths of the bodies between them.
+//! Finds the request lines in a client's HTTP/1 stream, and escapes the bytes in them that hyper would refuse. It finds
+//! each next request by skipping the length of the previous body.
 //!
-//! After anything unusual, such as an upgrade or two lengths, the rest of the stream passes unchanged.
+//! After anything unusual, such as an upgrade or a request with two lengths, the rest of the stream passes unchanged.
 
 use std::io::BufRead;
 

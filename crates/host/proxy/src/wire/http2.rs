@@ -1,9 +1,12 @@
-//! Adds an internal header to each HTTP/2 request before hyper parses it. The header has the request's stream id, which
-//! interim (1xx) responses need. If hyper would refuse the request's target, it also has an escaped form of that
-//! target.
+//! Adds an internal header to each HTTP/2 request before hyper parses it. The header carries the request's stream id,
+//! which the proxy needs to send interim (1xx) responses.
 //!
-//! The escaped target cannot simply replace `:path`. It is longer, and hyper's table of headers would then drop entries
-//! that the client still refers to.
+//! If the request's target (its path and query) contains bytes that hyper would refuse, the header also carries an
+//! escaped copy of the target. `:path` is then replaced with a short placeholder.
+//!
+//! The escaped copy cannot go into `:path` itself, because of HTTP/2's header compression (HPACK). The client and hyper
+//! each keep a table of recent headers, with a fixed size in bytes. The escaped copy is longer than the original, so
+//! hyper's table would overflow early and drop entries that the client still refers to.
 
 use std::collections::VecDeque;
 use std::io;

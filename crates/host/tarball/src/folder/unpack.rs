@@ -1,7 +1,8 @@
 //! Unpacks a tar that is not trusted into a new folder.
 //!
-//! Only the folders above the current member are open. Each gets its attributes when the tar leaves it, because new
-//! entries would change its time and inherit its default ACL. So memory does not grow with the tar.
+//! Only the parent folders of the current tar member are kept open, so memory use does not grow with the tar. A folder
+//! gets its attributes only after its last entry is unpacked. Otherwise new entries would change the folder's
+//! modification time and inherit its default ACL.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};

@@ -1,14 +1,16 @@
 //! The tokens of Kubernetes service accounts. They are signed, so the swarm does not store them.
 //!
-//! A pod's token is `skep-pod.SIGNATURE.TASK`, and ends with the task. A token from `kubectl create token` is
-//! `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and ends at its expiry or with the account. A Secret's token is
-//! `skep-secret.SIGNATURE.UID/NAMESPACE/SECRET/ACCOUNT`, and ends with the Secret.
+//! A pod's token is `skep-pod.SIGNATURE.TASK`, and is valid until the pod's task ends. A token from
+//! `kubectl create token` is `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and is valid until it expires or the
+//! account is deleted. A Secret's token is `skep-secret.SIGNATURE.UID/NAMESPACE/SECRET/ACCOUNT`, and is valid until the
+//! Secret is deleted. The part after the signature is called the token's claims.
 //!
-//! A bound token is `skep-bound.SIGNATURE.BINDING,CLAIMS`. It has the claims of a token from `kubectl create token`,
-//! and also ends with the task, node or object that it is bound to.
+//! A bound token is `skep-bound.SIGNATURE.BINDING,CLAIMS`. It is like a token from `kubectl create token`, but also
+//! becomes invalid when the task, node or object in `BINDING` is gone.
 //!
-//! A token for named audiences is `skep-for.SIGNATURE.AUDIENCES.PREFIX.CLAIMS`. It has the claims of one of the others,
-//! but not its signature, so its receiver cannot make a token for the API from it.
+//! A token for named audiences is `skep-for.SIGNATURE.AUDIENCES.PREFIX.CLAIMS`. It is made from one of the tokens
+//! above, and has that token's claims but not that token's signature. So the receiver cannot rebuild the original token
+//! and use it with the API.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;

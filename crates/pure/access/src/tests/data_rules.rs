@@ -1,5 +1,6 @@
-//! Tests of the data-loss checks: single cases, and the property that all commands with the same result get the same
-//! verdict.
+//! Tests of the checks that refuse changes which endanger data, such as a second database server on one volume.
+//!
+//! A property test checks that commands with the same result are either all accepted or all refused.
 
 use proptest::prelude::*;
 use skep_model::data::backup::{Protection, ReleaseBackup, TargetSlot};

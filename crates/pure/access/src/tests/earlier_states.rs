@@ -1,4 +1,5 @@
-//! Tests that every command that brings old data back takes the volume's newer states into account.
+//! Tests of the commands that bring back a volume's old data, from a kept copy, a standby copy or a backup. Each
+//! command must warn or stop if newer data of the volume exists.
 
 use skep_model::data::backup::BackupHistory;
 use skep_model::resource::Resource;

@@ -1,4 +1,4 @@
-//! Tests of how the swarm pins a service's images to digests, and of when a pin moves.
+//! Tests of how the swarm pins a service's image tag to a digest, and of when the service gets the tag's newer digest.
 
 use super::*;
 use crate::Meaning;

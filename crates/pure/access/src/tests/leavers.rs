@@ -1,4 +1,5 @@
-//! Tests of removing an account: its tokens end, and the reply lists the keys that its user could see.
+//! Tests of removing a user's account: the user's API tokens become invalid, and the reply lists the secrets and keys
+//! that the user could read and that should now be changed.
 
 use skep_model::admin::access::{Role, Token};
 

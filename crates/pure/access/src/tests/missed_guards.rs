@@ -1,5 +1,5 @@
-//! Tests of refusing a service whose password or allow-list leaves its site open. `skep_routes` tests how such a gap is
-//! found.
+//! Tests of refusing a service whose reverse proxy labels define a password or an allow-list but let requests bypass
+//! it. The crate `skep_routes` tests how such a gap is found.
 
 use skep_model::services::service::Mode;
 

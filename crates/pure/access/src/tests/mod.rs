@@ -1,4 +1,5 @@
-//! The fixture for the tests of `admit`: a store, and a fake host that supplies every requested fact at once.
+//! The fixture for the tests of `admit`, which checks users' writes. It has a store, and a fake host that answers the
+//! lookups of `admit` at once, such as the digest of an image.
 
 mod automation;
 mod backup_target;

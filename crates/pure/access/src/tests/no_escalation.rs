@@ -1,10 +1,11 @@
-//! A property test against privilege escalation: operators never reach a privilege, volume, backup, secret or route
-//! that an admin has not given to their stack.
+//! A property test against privilege escalation: operators (users who are limited to some stacks) never reach a
+//! privilege, volume, backup, secret or route that an admin has not given to their stack.
 //!
 //! The test mixes the operators' requests with an admin's updates, deploys, failures and rollbacks.
 //!
-//! The oracle shares no code with `privilege` or `operator`. It looks at what a service reaches after each step, on one
-//! node with volumes and a proxy, and keeps its own books of who gave what and who created each volume.
+//! The test's oracle shares no code with the modules `privilege` and `operator`. After each step, the oracle works out
+//! what each service can access, on one node with volumes and a proxy. The oracle keeps its own record of who granted
+//! each privilege and who created each volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Tests of pods that use template services, and that roles and quotas apply to every container of a pod.
+//! Tests of pods whose extra containers, such as sidecars, are defined by template services. Roles and quotas must
+//! apply to every container of a pod.
 
 use skep_model::admin::quota::Quota;
 use skep_model::services::lifecycle::{ContainerRole, Hook};

@@ -1,4 +1,5 @@
-//! Tests that the quota of a stack limits its operators.
+//! Tests that a stack's quota, such as a maximum number of tasks, is enforced for operators (users who are limited to
+//! some stacks).
 
 use skep_model::admin::quota::Quota;
 use skep_model::services::service::Mode;

@@ -1,4 +1,5 @@
-//! Tests of an operator's deploys: the whole file is checked before anything is written or looked up.
+//! Tests of deploys by an operator, a user who is limited to some stacks. The whole Compose file must be checked before
+//! anything is written or looked up.
 
 use skep_model::deploys::stack::Origin;
 use skep_model::deploys::stack::request::StackRequest;

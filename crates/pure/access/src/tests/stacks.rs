@@ -1,4 +1,5 @@
-//! Tests of admitting deploys and rollbacks of stacks. The tests themselves do the leader's part.
+//! Tests of admitting deploys and rollbacks of stacks. No leader runs here, so the tests write the stack's services and
+//! set the deploy's outcome by hand.
 
 use skep_model::deploys::stack::request::{BlobRequest, ServiceRequest, StackRequest};
 use skep_model::deploys::stack::{Condition, Content, Ended, Failure, Gate, Origin, Outcome, Phase, Rollout, Stack};

@@ -1,8 +1,8 @@
-//! A property test: however an operator starts a container, the container gets no privilege and cannot take the proxy's
-//! ports.
+//! A property test: no container that an operator (a user who is limited to some stacks) starts can get a privilege or
+//! take the ports of skep's reverse proxy.
 //!
-//! It covers services, jobs, hooks, previews, one-off runs, and the copies of a service that load a database dump.
-//! Copying a volume starts no container.
+//! The test covers services, jobs, hooks, previews (temporary stacks for git branches), one-off runs, and the temporary
+//! services that load a database dump. Copying a volume is not covered, because it starts no container.
 
 use proptest::prelude::*;
 use proptest::sample::select;

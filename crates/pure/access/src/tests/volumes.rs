@@ -1,4 +1,4 @@
-//! Tests of moving a volume, promoting one of its copies, and giving its data up.
+//! Tests of moving a volume, making one of its copies the live copy, and abandoning its data.
 
 use skep_model::data::volume::{Home, HostVolumes, LocalVolume, Marker, Origin, SetAsideCopy, Volume, VolumeStatus};
 use skep_model::nodes::node::{Availability, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role};

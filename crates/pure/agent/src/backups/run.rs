@@ -1,5 +1,5 @@
-//! The state of one backup or restore run on this host: its jobs, and the single freeze of the writing containers that
-//! all its paused backups share.
+//! The state of one backup or restore run on this host. The run has a job for each volume. The jobs that need the
+//! writing containers to be frozen share a single freeze.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

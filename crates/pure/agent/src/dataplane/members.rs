@@ -1,7 +1,7 @@
-//! The services, tasks and containers on one network, with their names and balancers.
+//! The services, tasks and containers on one network, with their DNS names and load balancers.
 //!
-//! The members are updated from the changes in the assignments, so that a new task costs a host only the work for the
-//! task's own service.
+//! They are updated incrementally when the leader sends changes. So for a new task, a host recomputes only that task's
+//! service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,10 +1,12 @@
 //! The DNS resolver for containers: answers a query from the zones of the container's networks.
 //!
-//! It decides which network's name wins, and which queries may leave the host. It must not know the wire format,
-//! sockets, or how the zones are made. The caller rotates several addresses.
+//! A zone is the set of DNS names on one network. This module decides which network answers if several have the name,
+//! and which queries may be forwarded to outside servers. The module must not know the wire format, sockets, or how the
+//! zones are made. If an answer has several addresses, the caller rotates their order.
 //!
-//! The rules are libnetwork's (`sandbox.ResolveName`): first the whole name on each network, in the container's order,
-//! then `name.network` with the split at every dot, so that names with dots are found, too.
+//! The rules are libnetwork's (`sandbox.ResolveName`). First the whole name is looked up on each network, in the order
+//! of the container's networks. Then the name is read as `name.network`. Every dot is tried as the separator, so that
+//! names with dots are found, too.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,8 +1,11 @@
 //! The containers of one pod on its host: their order, probes, hooks and restarts (ADR 0040).
 //!
-//! To the task's own machine a pod is one container, which is healthy once the pod is ready, and exits when the pod has
-//! ended. The engine keeps all that must survive the daemon, and reports it as [`PodFacts`] after every change. So a
-//! new machine needs no separate code for adopting a pod.
+//! The state machine of the task sees the pod as a single container. That container is healthy once the pod is ready,
+//! and exits when the pod has ended.
+//!
+//! The container engine stores all state that must survive a restart of the daemon, and reports this state as
+//! [`PodFacts`] after every change. So after a restart, the pod's new state machine needs no separate code to take over
+//! a running pod.
 
 mod machine;
 mod member;

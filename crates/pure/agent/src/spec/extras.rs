@@ -1,4 +1,5 @@
-//! Applies the settings of Compose files that Docker's services lack to a task's container.
+//! Applies the Compose-only settings to a task's container. These are the settings that a Compose file can have, but a
+//! Docker service spec cannot.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Converts the further containers of a pod to engine containers.
+//! Converts the additional containers of a pod, such as sidecars, to configurations for the container engine.
 //!
-//! Each is first planned like a plain task. It then loses what belongs only to the main container: the task's name, its
-//! network, and the labels by which Docker's clients count tasks.
+//! Each container is first converted as if it were the only container of a task. Then the parts that belong only to the
+//! pod's main container are removed: the task's name, the task's network, and the labels by which Docker's clients
+//! count tasks.
 
 use std::borrow::Cow;
 use std::sync::Arc;

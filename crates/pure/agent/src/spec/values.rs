@@ -1,5 +1,7 @@
-//! Resolves the variables, arguments and projected files of a Kubernetes pod from its node's assignments. Errors use
-//! Kubernetes' wording, and never quote a value, which may be secret.
+//! Resolves the environment variables, arguments and projected files of a Kubernetes pod, from the data that the leader
+//! has sent to the pod's node.
+//!
+//! Errors use Kubernetes' wording. They never quote a value, because the value may be secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,14 +3,14 @@
 //! ```text
 //!  observe -> accepted -> preparing(pull, create) -> ready -> starting -> running -> complete | failed
 //!                 \____________ rejected                 \________ failed
-//!  ready -> starting: when the leader wants it, and the worker has found its slot free
+//!  ready -> starting: when the leader wants it, and the task need not wait for another task on this host
 //!  desired shutdown: wait until no host sends it new connections, stop, kill after the grace period -> shutdown
 //!  withdrawn: the same, then remove -> forget
 //! ```
 //!
-//! It decides one step at a time. The caller carries out the effects in order, and returns their results as events.
-//! After a restart of the daemon each machine is new and first observes what exists, so there is no separate code for
-//! adopting containers.
+//! The machine decides one step at a time, and returns effects such as pulling an image. The caller carries out the
+//! effects in order, and returns their results as events. After a restart of the daemon each machine is new and first
+//! observes what exists, so there is no separate code for adopting containers.
 
 mod machine;
 #[cfg(test)]

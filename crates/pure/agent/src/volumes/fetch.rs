@@ -1,4 +1,4 @@
-//! The state machine of the host that receives a volume in a move (ADR 0027).
+//! The state machine of the host that receives a volume from another node (ADR 0027).
 //!
 //! The volume is copied in rounds, and this module decides which round comes next, when the copy has caught up, and
 //! when to give up.

@@ -1,7 +1,7 @@
-//! Decides how many rounds of copying a volume gets while it is in use, before its writers are stopped or frozen for
-//! the last round.
+//! Decides how many passes (rounds) of copying a volume gets while it is in use. After these rounds, the containers
+//! that write to the volume are stopped or frozen for a last round.
 //!
-//! It also decides how often a move refreshes a copy that has caught up.
+//! While a volume moves to another node, the module also decides how often a copy that has caught up is refreshed.
 
 use std::time::Duration;
 

@@ -1,12 +1,15 @@
 //! Decides a host's next step for its copy of a replicated volume, which DRBD mirrors between two hosts (ADR 0054).
 //!
-//! The leader's choice of a copy is safe because every host keeps these rules:
+//! After a failure, the leader chooses which of the two copies stays in use. That choice is safe because every host
+//! keeps these rules:
 //!
-//! 1. It never follows an order that is older than the last order that it has followed.
-//! 2. It thaws writes or forces a promotion only in the phase `Alone`, and only while it is disconnected.
-//! 3. It attaches a disk only in a phase without a link, and notes the epoch first. So a copy that may have missed
-//!    writes never catches up without the leader's knowledge.
-//! 4. It never thaws a copy that has lost. It kills the writers, and then fails their writes.
+//! 1. The host never carries out an order of the leader that is older than the last order it has carried out.
+//! 2. The host resumes frozen writes, or forces its copy to be DRBD's primary, only in the phase `Alone`, and only
+//!    while the copy is disconnected from the other copy.
+//! 3. The host attaches a disk only in a phase in which the copies are not linked, and first records the order's epoch
+//!    (its sequence number). So the leader always knows when a copy that may have missed writes catches up.
+//! 4. The host never resumes the frozen writes of a copy that the leader has decided against. The host kills the
+//!    writing processes, and then fails their writes.
 
 #[cfg(test)]
 mod tests;

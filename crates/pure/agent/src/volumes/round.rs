@@ -1,5 +1,7 @@
-//! The kinds of copy rounds, and the ways in which a round can fail. A round is one pass over a volume's files, in a
-//! move or in the update of a standby (ADR 0028).
+//! The kinds of copy rounds, and the ways in which a round can fail (ADR 0028).
+//!
+//! A round is one pass over a volume's files. Rounds move a volume to another node, or update its spare copy on a
+//! second host.
 
 use skep_model::nodes::cluster::GOSSIP_PORT;
 

@@ -1,5 +1,5 @@
-//! Tests of the steps that a host takes for each of the leader's orders about a volume, and of the tasks that it
-//! refuses to start.
+//! Tests of how a host carries out the leader's instructions for a volume, and of when the host refuses to start a task
+//! because of the task's volumes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,13 +1,14 @@
-//! The state machine that updates the standby copies of a group of volumes (ADR 0031). It decides the order of the
-//! steps, and whether the update is committed or undone.
+//! The state machine that updates the standbys (spare copies on a second host) of a group of volumes (ADR 0031). It
+//! decides the order of the steps, and whether the update is committed or undone.
 //!
 //! ```text
 //! Prepare -> AwaitTurn -> (Connect) -> Begin -> Copy(Live)... -> Freeze -> Copy(Last) -> Commit -> Rest
 //!    \______________________________ any failure ______________________________________> Undo --> Rest
 //! ```
 //!
-//! The caller takes a step, and notes the next event, which gives the next step. The home's answers come beside the
-//! rounds, so an answer and the end of a round can come in either order.
+//! The caller takes a step, and passes the next event to the state machine, which returns the next step. The host with
+//! the original volumes (the *home*) sends its answers separately from the copied data. So an answer and the end of a
+//! round of copying can arrive in either order.
 
 #[cfg(test)]
 mod tests;

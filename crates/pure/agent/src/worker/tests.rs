@@ -1,4 +1,5 @@
-//! Tests of what the worker decides across tasks: who waits for whom, and who stops on a host that is cut off.
+//! Tests of a host's decisions that concern several of its tasks: which task waits for which, and which tasks stop when
+//! the host is cut off from the swarm.
 
 use std::sync::Arc;
 

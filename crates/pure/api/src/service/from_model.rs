@@ -1,4 +1,4 @@
-//! Conversion from the model to responses: moby's `serviceFromGRPC`.
+//! Converts services from skep's internal types (the model) to Docker API responses, like moby's `serviceFromGRPC`.
 
 use skep_model::containers::container::StringOrList;
 use skep_model::services::service as model;

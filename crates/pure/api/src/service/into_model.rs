@@ -1,4 +1,5 @@
-//! Conversion from requests to the model: moby's `serviceSpecToGRPC`. Refuses what is not supported.
+//! Converts the service spec in a Docker API request to skep's internal types (the model), like moby's
+//! `serviceSpecToGRPC`. Unsupported settings are refused.
 
 use skep_model::containers::container::{HealthConfig, LOG_DRIVERS};
 use skep_model::error::RpcCode;

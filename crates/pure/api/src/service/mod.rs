@@ -1,8 +1,8 @@
 //! JSON types of the Docker API for services, and their conversion to and from the model.
 //!
-//! A spec must come back as moby would return it (moby's specs pass through protobuf, which decides which empty values
-//! survive). The stock CLI compares, and `docker stack deploy` restarts the tasks of a service whose spec reads
-//! differently.
+//! The API must return a spec exactly as moby would. In moby, a spec passes through protobuf, which drops some empty
+//! values and keeps others. This matters because the docker CLI compares specs, and `docker stack deploy` restarts the
+//! tasks of a service whose spec differs.
 
 mod additions;
 mod container;

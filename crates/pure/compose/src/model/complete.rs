@@ -1,5 +1,5 @@
-//! The last steps after a project's files are merged: adds defaults, checks keys that exclude each other, and reads the
-//! variables that are named without `$`.
+//! The last steps after a project's Compose files are merged: adds defaults, checks keys that exclude each other, and
+//! looks up variables that are given by name only, as in `environment: [NAME]`.
 
 use std::net::IpAddr;
 

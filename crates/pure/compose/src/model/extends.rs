@@ -1,4 +1,5 @@
-//! `extends`: merges a service into a copy of another, from the same document or from another file.
+//! The Compose key `extends`: merges a service into a copy of the service that it extends. The extended service can be
+//! in the same document or in another file.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

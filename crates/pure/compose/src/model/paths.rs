@@ -1,4 +1,4 @@
-//! Makes the paths of a model absolute. A path that is absolute already stays as it was written.
+//! Makes the relative paths in a Compose project absolute. A path that is already absolute stays as it was written.
 
 use super::Scope;
 use crate::files::follow_links;

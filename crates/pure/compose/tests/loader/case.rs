@@ -8,7 +8,8 @@
 //! its text
 //! ```
 //!
-//! A file whose text begins with four spaces continues the service `a`, which has the image `x`.
+//! As a shorthand, a file's text may begin with four spaces. It is then read as more keys of a predefined service `a`,
+//! which has the image `x`.
 
 use std::path::Path;
 use std::{fs, io};

@@ -1,7 +1,8 @@
-//! Generates random Compose projects from a seed.
+//! Generates random Compose projects from a seed, for the comparison with the real Docker Compose and for other tests
+//! of the loader.
 //!
-//! The keys use every syntax, and are spread over a main file, its override, an included project and an extended file.
-//! A few projects contain an error on purpose.
+//! A project's keys use every syntax, and are spread over a main file, its override, an included project and an
+//! extended file. A few projects contain an error on purpose.
 
 use std::collections::BTreeMap;
 

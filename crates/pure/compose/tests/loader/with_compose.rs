@@ -1,4 +1,5 @@
-//! Compares the loader with Docker Compose. These tests fail without it; `./test with_compose::` installs it.
+//! Compares the loader with Docker Compose. These tests fail if Docker Compose is missing. The command
+//! `./test with_compose::` installs Docker Compose.
 
 use std::env;
 

@@ -1,5 +1,5 @@
-//! Gives containers that are not tasks an address on an attachable network. This happens on request and not in the
-//! leader's loop.
+//! Gives standalone containers (`docker run`) an address on an attachable network. The address is allocated on request,
+//! and not in the leader's reconciliation loop.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 

@@ -1,4 +1,5 @@
-//! Allocates addresses, ports and ids that must be unique in the swarm. `store.apply` refuses duplicates.
+//! Allocates addresses, ports and ids that must be unique in the swarm. The store refuses to apply a change that would
+//! create a duplicate.
 //!
 //! The allocator keeps no state of its own. Even the position at which the search for a free address starts comes from
 //! the store. A freed address is not reused at once, so that stale caches elsewhere do not lead to the wrong container.

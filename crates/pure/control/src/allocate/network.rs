@@ -1,5 +1,5 @@
-//! Allocates a subnet and a VXLAN id for each network. It also gives each node its addresses on overlays and its number
-//! in the routing mesh.
+//! Allocates a subnet and a VXLAN id for each network. It also gives each node an address on the ingress network and on
+//! each network of the reverse proxy, and a unique number that identifies the node in the routing mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,5 +1,7 @@
-//! Chooses a published port wherever the user has not given a number. Ports with a number already belong to their
-//! service, because `store.apply` has checked them.
+//! Chooses a published port wherever the user has not given a number.
+//!
+//! A port that the user has numbered needs no allocation, because `store.apply` has already checked that the port is
+//! free.
 
 use std::collections::{BTreeMap, BTreeSet};
 

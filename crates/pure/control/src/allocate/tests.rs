@@ -1,4 +1,4 @@
-//! Tests of subnets, addresses and ports, as small tables.
+//! Table-driven tests of allocating subnets, addresses and ports.
 
 use std::net::Ipv4Addr;
 

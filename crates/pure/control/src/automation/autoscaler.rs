@@ -1,8 +1,9 @@
 //! The autoscaler: computes a service's number of tasks from its load over time.
 //!
-//! The wanted number is the total load divided by the target per task. It is never a multiple of the present number,
-//! because the extra tasks of an update would then feed back. A missing measurement counts as unknown, not as zero: the
-//! service can still scale up, but never down.
+//! The wanted number is the total load divided by the target load per task. It is not computed by multiplying the
+//! present number of tasks, because an update adds extra tasks, which would then raise the result. A missing
+//! measurement counts as unknown, not as zero. While a measurement is missing, the service can scale up, but never
+//! down.
 
 use std::collections::VecDeque;
 use std::time::Duration;

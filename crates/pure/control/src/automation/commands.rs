@@ -1,7 +1,7 @@
 //! Decides when a scheduled command runs in a service's task, and records its result.
 //!
-//! The leader writes the start before it calls the task's host, so a due time runs at most once. The result comes back
-//! on that call, and is lost with the leader.
+//! The leader stores the start of a run before it calls the task's host, so the command runs at most once for each due
+//! time. The host returns the result in the same call. If the leader fails during the call, the result is lost.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Describes a service's automation for people: in `explain`, lists, alerts and the dashboard.
+//! Describes the state of a service's automatic features, such as schedules and autoscaling. The texts appear in
+//! `skep explain`, listings, alerts and the dashboard.
 
 use skep_model::Timestamp;
 use skep_model::containers::reference::shortened;

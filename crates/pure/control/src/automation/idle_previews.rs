@@ -1,5 +1,7 @@
-//! Decides when an idle preview stack is stopped, and when a request starts it again. All services of a preview stop
-//! and start together, and a request to any of them counts as use.
+//! Stops a preview (a temporary copy of a stack for one git branch) when it is idle, and starts it again when it gets a
+//! request.
+//!
+//! All services of a preview stop and start together, and a request to any of them counts as use.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,10 +2,10 @@
 //! image.
 //!
 //! ```text
-//!   Watching --a due time finds the image old enough--> Fetching --> BackingUp --> Installing --> Watching
+//!   Watching --scheduled check: new image is old enough--> Fetching --> BackingUp --> Installing --> Watching
 //! ```
 //!
-//! The stage is in the service's record, so a new leader goes on with it.
+//! The stage of an update is in the store, so a new leader continues the update.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Collects the hosts' load reports in the leader's memory. From them it writes each service's replica count and its
-//! canary's error counts to the store.
+//! Collects the hosts' load reports in the leader's memory, and stores what follows from the reports: the replica count
+//! of each autoscaled service, and the error counts of each canary release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

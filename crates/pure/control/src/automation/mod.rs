@@ -6,7 +6,8 @@
 //!   View --images::next--> a look at the registry, a backup, a new revision
 //! ```
 //!
-//! Schedules and canaries are in `orchestrate`, moves and evictions in `schedule`. [`describe()`] shows them all.
+//! The other automatic features are elsewhere: `orchestrate` runs scheduled jobs and canary releases, and `schedule`
+//! moves and evicts tasks. [`describe()`] reports the state of all these features.
 
 mod autoscaler;
 pub mod commands;

@@ -1,5 +1,6 @@
-//! Judges whether a new task of an update, a canary or a move has succeeded. It also sets how long the task may take to
-//! start, and how long it is monitored.
+//! Judges whether a new task has succeeded, in a rolling update, a canary release or a move to another node.
+//!
+//! The module also sets how long the task may take to start, and how long the task is monitored afterwards.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Finds the reasons why a global service or job runs nowhere, or keeps an earlier version on a paused node, although
-//! no task has failed.
+//! Finds out why a global service or job has missing or outdated tasks although no task has failed. Either the service
+//! runs on no node, or a paused node still runs an earlier version.
 //!
-//! Only the user can remove such a reason. So every status output names it, and a deploy waits for the service only if
-//! another service depends on it.
+//! Only the user can resolve these situations. So every status output names the reason, and a deploy waits for such a
+//! service only if another service depends on it.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Tells whether a service has been rolled back, and whether a job belongs to a revision that was rolled back.
+//! Tells whether a service has been rolled back, and whether a job belongs to a deploy that was rolled back.
 
 use skep_model::STACK_LABEL;
 use skep_model::deploys::automation::cron::is_one_off;

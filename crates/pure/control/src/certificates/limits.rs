@@ -1,5 +1,5 @@
-//! Tracks Let's Encrypt's rate limits for new names, so that an order waits instead of failing. Renewals are exempt
-//! from these limits.
+//! Tracks Let's Encrypt's rate limits for new domain names, so that an order waits instead of failing. Renewals are
+//! exempt from these limits.
 //!
 //! The usage is computed from the replicated state, so every manager can say why a name waits. Orders by other programs
 //! are unknown here. If they use up a limit, the authority refuses the order and says when to try again.

@@ -1,7 +1,6 @@
-//! ACME Renewal Information (ARI, RFC 9773): the authority suggests when to renew a certificate, for example before it
-//! revokes it.
-//!
-//! The answers are not stored, because a new leader asks again at once.
+//! Decides when to ask the certificate authority for a certificate's renewal time (ACME Renewal Information, RFC 9773).
+//! The authority may suggest an early renewal, for example before a revocation. Its answers stay in memory only,
+//! because a new leader asks again at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,8 @@
-//! Decides when cert-manager's Issuers are tested, and when its Certificates are signed. The result is stored in the
-//! status of the request, and the Kubernetes API copies it from there to the Secret.
+//! Decides when the leader checks that a cert-manager Issuer works, and when it requests the certificate for a
+//! cert-manager Certificate resource.
+//!
+//! A signed certificate is stored in the status of the resource that requested it. The Kubernetes API copies the
+//! certificate from that status to the Certificate's Secret.
 
 use std::time::Duration;
 

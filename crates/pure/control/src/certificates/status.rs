@@ -1,4 +1,4 @@
-//! The state of each name's certificate, for `skep proxy certificates` and for alerts.
+//! Reports the state of each domain name's TLS certificate, for `skep proxy certificates` and for alerts.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Compares two service specs field by field, and names the differences by their Compose keys. Any text may be a secret
-//! from `.env`, so only images, numbers and the names of objects are shown.
+//! Compares two service specs field by field, and names the differences by their Compose keys.
+//!
+//! The only values shown are images, numbers and the names of objects, because any other text may be a secret from
+//! `.env`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Finds the volume moves that a deploy would cause, for its plan. A move stops all tasks that use the volume, even the
-//! tasks of unchanged services.
+//! Finds the volumes that a deploy would move to another node, for the deploy's dry run. A move stops all tasks that
+//! use the volume, even the tasks of unchanged services.
 
 use skep_model::NodeId;
 use skep_model::data::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, Volume, VolumeStatus};

@@ -1,10 +1,12 @@
 //! Tracks which hosts may still send new connections to which tasks. A task gets its stop signal only when no host
-//! does.
+//! sends new connections to it any more.
 //!
-//! A numbered message tells a host that a task takes no new connections. The host returns the number once its
-//! balancers comply. Until then, and until its first such answer in a session, it is assumed to balance over every task
-//! that it was ever told of. A host that is down is not waited for. None of this has to outlive the leader: every host
-//! tells the next one what it has applied.
+//! The leader tells a host in a numbered message that a task takes no new connections. The host returns the message's
+//! number once its load balancers have dropped the task. Until that answer, the leader assumes that the host still uses
+//! the task. Before a host's first answer in a session, the leader assumes that the host uses every task that it was
+//! ever told of. The leader does not wait for a host that is down.
+//!
+//! This state is not stored, because every host tells a new leader which message it has applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 

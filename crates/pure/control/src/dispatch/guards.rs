@@ -1,5 +1,7 @@
-//! Adds fencing information to a host's assignments, so that a task which must be the only writer of its storage never
-//! runs beside its predecessor. The host's half is `agent::guard`.
+//! Adds fencing instructions to a host's assignments. They keep a task that must be the only writer of its storage from
+//! running at the same time as the task that it replaces.
+//!
+//! The host carries out these instructions in `agent::guard`.
 
 use std::sync::Arc;
 

@@ -9,11 +9,11 @@
 //! If all three are silent, the host is dead and is soon declared down. Otherwise the node is only slow, and gets more
 //! time. Without gossip the session's timeout is longer, and longer still for a node that was late before.
 //!
-//! Its state is only in the leader's memory. A new leader gives every node a full timeout, so that no node is declared
-//! down for a time in which this leader was not listening.
+//! The detector's state is only in the leader's memory. A new leader gives every node a full timeout, so that only the
+//! time in which this leader was listening counts as silence.
 //!
-//! `now` is from a clock that never jumps and stands still while the leader's process does (see
-//! [`LiveClock`](super::LiveClock)).
+//! The argument `now` comes from a clock that never jumps, and that stands still while the leader's process is paused
+//! (see [`LiveClock`](super::LiveClock)).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Limits how often nodes are told of new task endpoints on other nodes. A few endpoints are sent at once, and many are
 //! sent in batches.
 //!
-//! Every node gets every endpoint. Without batching, a rollout of many tasks would cost each host as much as if it ran
-//! them.
+//! Every node gets every endpoint. Without batching, a rollout of many tasks would cost each host as much work as if
+//! that host ran all of the tasks itself.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Chooses what a node gets for its Kubernetes pods: their facts and tokens, and the ConfigMaps and Secrets that they
-//! name.
+//! Chooses the data that a node is sent for its Kubernetes pods: each pod's metadata and tokens, and the ConfigMaps and
+//! Secrets that the pods refer to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The leader's side of all sessions: which nodes are alive, and what each one is sent. It does no I/O; the daemon and
-//! the simulator use it in the same way.
+//! The leader's side of its sessions with the nodes: which nodes are alive, and what each node is sent. It does no I/O,
+//! so the daemon and the simulator can both use it.
 //!
-//! After a change of the state, the assignments of each node are derived anew from a View, and the difference is sent.
-//! A node that missed a message gets the whole set. [`Liveness`] decides which nodes are down.
+//! After a change of the state, the assignments of each node are derived anew from a snapshot of the state, and the
+//! difference is sent. A node that missed a message gets the whole set. [`Liveness`] decides which nodes are down.
 //!
 //! `S` identifies a session, so that late input from a replaced session is ignored. `at` is the time since any fixed
 //! moment, on a clock that never jumps; `now` is the time of day.

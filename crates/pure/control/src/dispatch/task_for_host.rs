@@ -1,7 +1,14 @@
-//! Adds facts about the swarm to a task just before it is sent to its host.
+//! Completes a task just before the leader sends the task to its host.
 //!
-//! The stored task lacks these facts, so a change of them replaces no task. A host of an older release treats the added
-//! labels as ordinary labels.
+//! Every task gets the image for the host's CPU architecture. A task of `skep deploy` may also get:
+//!
+//! - the host name that its service had before, because stored data can depend on that name;
+//! - a label that lists the services it depends on;
+//! - a label with a script that updates the passwords in its database;
+//! - a low CPU and out-of-memory priority, if its stack is a preview (a temporary copy of another stack).
+//!
+//! These additions are not stored, so no task is replaced when they change. A host with an older release of skep treats
+//! the two labels as ordinary labels.
 
 use std::sync::Arc;
 

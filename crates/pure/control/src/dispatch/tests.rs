@@ -1,4 +1,5 @@
-//! Tests of assignments, liveness and the end of connections.
+//! Tests of the dispatcher: what each node is sent, when a node counts as down, and that a task is stopped only once no
+//! host sends new connections to it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

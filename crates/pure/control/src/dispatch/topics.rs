@@ -1,7 +1,8 @@
-//! Finds the nodes of a large swarm whose assignments a set of events may have changed. [`Affected`] says how soon
-//! these nodes are told.
+//! Finds the nodes of a large swarm whose assignments may have changed because of a set of events. [`Affected`] says
+//! how soon these nodes are sent their new assignments.
 //!
-//! This only saves work: naming all nodes is always correct, and is done for every event that is not known to be local.
+//! This selection exists only to save work, so it is always correct to select all nodes. An event selects all nodes
+//! unless it is known to concern only some nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

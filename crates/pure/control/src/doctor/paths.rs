@@ -1,4 +1,5 @@
-//! The network diagnosis for hosts behind NAT, and for the tunnel's paths between hosts (ADR 0039).
+//! The checks of `skep doctor` for hosts behind NAT: reports a router that lets nothing in, and tunnel connections
+//! between hosts that are missing or not direct (ADR 0039).
 
 use skep_model::networking::anywhere::{PathKind, TURN_ON};
 use skep_model::networking::doctor::{Finding, PairChecks};

@@ -1,5 +1,5 @@
-//! Adds a service's automation to its explanation: the state, the last decision and any problem of each feature, such
-//! as autoscaling.
+//! The part of `skep explain` about a service's automatic features, such as autoscaling. It shows each feature's state,
+//! last decision and problems.
 
 use std::collections::BTreeMap;
 

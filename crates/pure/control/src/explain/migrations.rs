@@ -1,6 +1,8 @@
-//! Warns of tasks on nodes where a global migration job has not run.
+//! Warns of tasks that run on a node where a global migration job has not run. A migration is a job that other services
+//! wait for.
 //!
-//! Such tasks are not held back: a migration runs only in a deploy, and a failover must not wait for one.
+//! The leader starts such tasks anyway, because a migration runs only during a deploy, and a failover must not wait for
+//! the next deploy.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! Explains why a service differs from its spec, with advice.
+//! The logic of `skep explain`: says why a service's state differs from its spec, and gives advice.
 //!
-//! It derives sentences from the View and changes nothing. Start with [`explain()`]; each topic has one function. The
-//! checks that need an answer from the tasks' hosts are in [`probes`].
+//! The module reads a snapshot of the swarm's state, and changes nothing. Start with [`explain()`]; each topic has one
+//! function. The checks that need an answer from the tasks' hosts are in [`probes`].
 
 mod advice;
 mod automation;

@@ -1,5 +1,5 @@
-//! Explains what has happened to a service whose tasks may all run now: a rollback, restarts, and a change of host
-//! that left data behind.
+//! Explains past trouble of a service, even if all its tasks run now: a rollback, restarts, or a task that moved to
+//! another host and left its data behind.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

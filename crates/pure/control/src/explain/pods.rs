@@ -1,4 +1,5 @@
-//! Explains pods: which container holds a task back, and which ones were restarted in place.
+//! The part of `skep explain` about pods: which container keeps a pod from being ready, and which containers were
+//! restarted in place.
 
 use skep_model::monitoring::explain::{Explanation, Finding, Topic};
 use skep_model::services::pod_status::ContainerPhase;

@@ -1,4 +1,5 @@
-//! Reports the files that tasks wrote and that a deploy by release 0.2.0 replaced, and says how to get them back.
+//! Reports the files that a deploy with skep 0.2.0 overwrote although tasks had written to them, and says how to get
+//! these files back.
 
 use skep_model::data::volume::{HostVolumes, ReplacedFiles};
 use skep_model::monitoring::explain::{Finding, Topic};

@@ -1,4 +1,4 @@
-//! Tests of what `explain` says in different situations.
+//! Tests of what `skep explain` says about a service in different situations.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Explains tasks that run but serve no requests, because the leader's checks or their own health check fail.
+//! Explains why running tasks serve no requests: either the leader's test requests to the tasks fail, or the tasks'
+//! health checks fail.
 
 use skep_model::monitoring::explain::{Finding, Topic};
 use skep_model::monitoring::verdict::{ProofState, SiteFault};

@@ -1,4 +1,4 @@
-//! Formats numbers, times and names for sentences.
+//! Formats numbers, times and lists of names for the messages of `skep explain`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Explains the service of a Kubernetes object: its owner, and what its rollout or job waits for.
+//! The part of `skep explain` for a service that a Kubernetes object, such as a Deployment, owns. It names that object,
+//! and says what the object's rollout or job waits for.
 
 use skep_model::kubernetes::workload::{JobOutcome, Remains, RolloutPhase, RolloutRules, Workload, WorkloadRules};
 use skep_model::monitoring::explain::{Finding, Topic};

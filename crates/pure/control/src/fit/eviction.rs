@@ -1,4 +1,4 @@
-//! Finds the fewest tasks of a lower priority whose resources make room for a task.
+//! Finds the fewest tasks of a lower priority that must be stopped to make room for a waiting task.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Load of every node, kept up to date while tasks are placed.
+//! Tracks each node's free resources and number of tasks while the scheduler places tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

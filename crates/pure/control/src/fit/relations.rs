@@ -1,4 +1,4 @@
-//! The affinities and priorities of all services, with their names resolved.
+//! The affinity rules and scheduling priorities of all services. The service names in the rules are resolved to ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

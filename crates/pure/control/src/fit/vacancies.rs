@@ -1,4 +1,5 @@
-//! Tells whether another node has room for a task, before the leader gives up the task on a node that is down.
+//! Tells whether any node has room for the replacement of a task whose node is down. The leader asks this before it
+//! gives the task up.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Canary releases: tries a new task template on a few extra tasks before the update replaces any old task.
 //!
-//! A canary shares a slot with an old task, as in a start-first update. During the trial the other orchestrators do not
-//! see it, and keep the slots filled from the previous template. After a pass the update finds these slots done.
+//! Each extra task, a *canary*, shares a slot with an old task, as in a start-first update. During the trial, the other
+//! orchestrators ignore the canaries, and keep the slots filled with tasks of the previous template. If the trial
+//! succeeds, the rolling update counts the canaries' slots as already updated.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Runs a scheduled service as a job at each due time, and records how each run ends.
 //!
-//! One change of the service's record both marks a due time as dealt with and starts its run. So each due time has at
-//! most one run, whoever leads. A task whose node dies is replaced, so the command itself can still run twice.
+//! A single change in the store both marks a due time as handled and starts the run. So each due time has at most one
+//! run, even if the leader changes. The job's command can still execute twice, because a task is replaced when its node
+//! dies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,16 +2,22 @@
 //! `skep.stop-after`, or is the only writer of shared storage ([`OnlyWriter`]).
 //!
 //! While the old task's node is up, the next task waits for the report that the old task has ended. Once that node is
-//! down or removed, it waits for the failover delay, and with `stop-after` until the old task must have stopped.
+//! down or removed, the next task waits for a grace period, the failover delay. With `stop-after`, the next task also
+//! waits until the old task must have stopped.
 //!
-//! Why `stop-after` rules out two tasks at once: a host stops such a task `stop_after` after it *sent* the last
-//! heartbeat that a leader answered. Call that instant `s`. The leader received it at `h`, after `s`, and declared the
-//! node down at `d`, after `h`: a leader answers no heartbeat of a node that it declared down, and a leader that was
-//! voted out answers none once its lease is over, which is before the next one can be elected and declare any node
-//! down. So the old task ends before `s + stop_after`, and the new one starts after `d + stop_after + margin`, with
-//! `s < h < d`. Two clocks measure the two durations. They may differ in rate, and a kill takes a moment: that is the
-//! margin. What another leader's clock showed at `d` means nothing here, nor does what this one's showed before it was
-//! set. Such a `d` counts as the moment since when this leader's clock can be trusted.
+//! Why `stop-after` rules out two tasks at once:
+//!
+//! - Let `s` be the instant at which the host *sent* the last heartbeat that a leader answered. The host stops the old
+//!   task by `s + stop_after`.
+//! - The leader received that heartbeat at `h`, after `s`.
+//! - The node was declared down at `d`, after `h`. This order holds because a leader answers no heartbeat of a node
+//!   that it has declared down. A leader that was voted out stops answering when its lease ends, and the lease ends
+//!   before the next leader can be elected.
+//! - The new task starts after `d + stop_after + margin`. Since `s < h < d`, the old task has ended by then.
+//!
+//! The margin is needed because the host's clock and the leader's clock may differ in rate, and because a kill takes a
+//! moment. A stored `d` is unreliable if it comes from another leader's clock, or from before this leader's clock was
+//! set. The leader then uses the moment since which its own clock can be trusted as `d`.
 
 use skep_model::nodes::node::NodeState;
 use skep_model::services::service::Service;

@@ -1,4 +1,4 @@
-//! Global services: one task on every node that fits.
+//! The orchestrator for global services: keeps one task on every node that meets the service's requirements.
 
 use skep_model::services::service::Service;
 use skep_model::services::task::TaskState;

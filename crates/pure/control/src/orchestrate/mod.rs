@@ -1,11 +1,17 @@
 //! The orchestrators: decide which tasks a service has, and their desired states.
 //!
-//! Each service is reconciled on its own, from the View alone. Its tasks are grouped by slot ([`slot`]), ended tasks
-//! are replaced ([`restart`]), the number of slots is corrected ([`replicated`], [`global`], [`job`]), slots with an
-//! old template are updated ([`update`]), old tasks are deleted ([`reap`]), some tasks wait for a node that is down
-//! ([`away`]), and some must not run twice ([`fence`]). Automation decides first: when a scheduled job runs ([`cron`]),
-//! and whether a new template must pass a trial ([`canary`]). Services of Kubernetes objects have rules of their own
-//! ([`workload`]). A user can stop a service ([`stop`]), and run a command in a copy of it ([`one_off`]).
+//! Each service is reconciled on its own, from a snapshot of the swarm's state and nothing else.
+//!
+//! - [`slot`] groups the service's tasks by slot.
+//! - [`restart`] replaces tasks that have ended.
+//! - [`replicated`], [`global`] and [`job`] correct the number of slots.
+//! - [`update`] replaces the tasks that have an old spec.
+//! - [`reap`] deletes old tasks.
+//! - [`away`] decides which tasks are not replaced while their node is down.
+//! - [`fence`] delays a replacement that must never run at the same time as the old task.
+//! - [`cron`] decides when a scheduled job runs, and [`canary`] whether a new spec must pass a trial. Both run first.
+//! - [`workload`] has the rules for the services of Kubernetes objects.
+//! - [`stop`] stops a service on request, and [`one_off`] runs a command in a copy of a service.
 
 mod away;
 mod canary;

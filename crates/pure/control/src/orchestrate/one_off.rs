@@ -1,7 +1,7 @@
 //! The orchestrator for one-off runs (`skep run`): creates the run's single task, and removes the run when its client
 //! has gone (ADR 0050).
 //!
-//! The task is never replaced: nobody knows whether its command can run twice.
+//! The task is never replaced, because skep cannot know whether it is safe to run the command twice.
 
 use skep_model::deploys::stack::chores::RUN_LEASE;
 use skep_model::services::service::Service;

@@ -1,5 +1,5 @@
-//! Applies `depends_on` when tasks restart outside a deploy. Without this, a site could use up its restart attempts
-//! after a reboot, or run without its database.
+//! Applies `depends_on` when tasks restart outside a deploy. Without this, a web application could use up its restart
+//! attempts after a reboot, or run without its database.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Rolling updates: replaces the tasks of an old template, a few slots at a time.
+//! Rolling updates: replaces the tasks that have an old spec, a few slots at a time.
 //!
-//! All progress is in the store: which slots are done (`Task::spec_version`), since when (their status), and the
-//! update's state (`Service::update_status`). A new leader therefore continues an update without a break.
+//! All progress is in the store: `Task::spec_version` shows which slots are done, each task's status shows since when,
+//! and `Service::update_status` has the update's state. A new leader therefore continues an update without a break.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Finds the `LoadBalancer` Service that shares a port with its own pods, which listen on the host's network.
+//! Handles pods on the host's network that listen on the same port that their `LoadBalancer` Service publishes. Finds
+//! that Service, so that the Service and the pods can share the port.
 
 use skep_model::Labels;
 use skep_model::kubernetes::pod_identity::PodIdentity;

@@ -1,4 +1,5 @@
-//! Finds the backends of every Service, and which load balancers get their ports.
+//! Finds the backends of every Kubernetes Service. Also decides which `LoadBalancer` Services get the ports that they
+//! ask for: if two ask for the same port, the older Service gets it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! Selects the plain containers that their hosts' proxies route to.
+//! Selects the standalone containers (`docker run`) to which skep's proxy on the same host routes requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Decides which Kubernetes Services and pods get their pod-to-pod calls through the proxies, as in a service mesh, and
-//! builds the routes for these calls.
+//! Decides which calls between Kubernetes pods pass through skep's reverse proxy, as in a service mesh. The choice is
+//! made per Service and pod. The module also builds the routes for these calls.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

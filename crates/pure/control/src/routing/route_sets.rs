@@ -1,4 +1,5 @@
-//! Prepares the routes of Kubernetes' objects for the proxies, with the parts of Secrets that they name.
+//! Prepares the routes of Kubernetes objects, such as Ingresses, for the hosts' proxies. Also collects the certificates
+//! and password files that these routes need from Secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

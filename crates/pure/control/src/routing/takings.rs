@@ -1,4 +1,5 @@
-//! Decides when domains pass from one stack's service to another service whose label asks to take them over.
+//! Decides when the reverse proxy hands a domain over from a service of one stack to another service, which has asked
+//! for the domain with a label.
 
 use skep_model::ServiceId;
 use skep_model::monitoring::verdict::TAKE_LABEL;

@@ -1,9 +1,10 @@
-//! Removes tasks from nodes that no longer fit them (swarmkit's constraint enforcer), because the node's labels, role
-//! or address changed, or because it has less than they reserved. The tasks are rejected, and the restart policy may
-//! place others elsewhere.
+//! Removes tasks from nodes that no longer meet the tasks' requirements, like swarmkit's constraint enforcer.
 //!
-//! The tasks of a global service cannot move. Here only their reservations are checked; `orchestrate` removes them
-//! from nodes that no longer meet the constraints.
+//! This happens when a node's labels, role or address have changed, or when the node has fewer resources than its tasks
+//! have reserved. The tasks are rejected, and the restart policy may create replacements on other nodes.
+//!
+//! The tasks of a global service cannot move, so this module checks only their reservations. `orchestrate` removes such
+//! tasks from nodes that no longer meet the constraints.
 
 use std::collections::{BTreeMap, BTreeSet};
 

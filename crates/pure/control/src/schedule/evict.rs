@@ -1,4 +1,4 @@
-//! Stops a task that a taint or a priority drives off its node.
+//! Evicts a task: stops it because of a taint on its node, or to make room for a task of a higher priority.
 
 use skep_model::kubernetes::pod_identity::PodNaming;
 use skep_model::kubernetes::workload::WorkloadProgress;

@@ -1,5 +1,8 @@
-//! Places a task whose service other services must follow because of an affinity. It prefers a node where these
-//! followers already run, or else a node where they fit too.
+//! Chooses a node for a task when other services must run on the same node because of an affinity.
+//!
+//! These other services are the task's *followers*. A node with room for the task and its followers together is
+//! preferred. Among nodes that are equal in this respect, a node is preferred where followers already run without a
+//! task of this service.
 
 use std::cmp::Reverse;
 

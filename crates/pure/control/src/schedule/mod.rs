@@ -1,6 +1,6 @@
 //! The scheduler: chooses a node for every waiting task, or records in the task why none fits.
 //!
-//! Tasks of one template are placed together: the nodes are checked once per template, and each choice takes
+//! Tasks with the same spec are placed together: the nodes are checked once per spec, and each choice takes
 //! logarithmic time in the number of nodes.
 
 mod enforce;

@@ -1,7 +1,8 @@
 //! Moves running tasks: to spread a service evenly, and to mend a broken affinity.
 //!
-//! The new task starts first, and `orchestrate` stops the old one once it runs. Each move lowers the imbalance or the
-//! number of misplaced tasks, and a node on which a move has failed is not tried again. So the moves come to an end.
+//! The new task starts first, and `orchestrate` stops the old task once the new task runs. The moves cannot go on for
+//! ever: each move lowers the imbalance or the number of misplaced tasks, and a node on which a move has failed is not
+//! tried again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

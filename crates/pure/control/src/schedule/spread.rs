@@ -1,8 +1,11 @@
 //! The spread strategy: chooses the best of the nodes on which a task fits.
 //!
-//! It first takes the branch of the placement preferences that has the fewest tasks of the service. In that branch it
-//! takes the node with the lowest rank, which counts recent failures and then tasks. A choice takes logarithmic time in
-//! the number of nodes. Only templates with preferences, or with more tasks than nodes, need one pass over all nodes.
+//! Placement preferences (`--placement-pref`) divide the nodes into groups. The strategy first takes the group that has
+//! the fewest tasks of the service. In that group it takes the best node, judged first by recent failures and then by
+//! the number of tasks.
+//!
+//! A choice takes logarithmic time in the number of nodes. A pass over all nodes is needed only for a service with
+//! preferences, or with more tasks than there are nodes.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;

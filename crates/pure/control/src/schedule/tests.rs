@@ -1,4 +1,4 @@
-//! Tests of constraints and placement, as small tables.
+//! Table-driven tests of placement constraints and of the scheduler's choice of nodes.
 
 use proptest::prelude::*;
 use skep_model::networking::network::{Network, NetworkSpec};

@@ -1,4 +1,5 @@
-//! Places a task on the node that holds its volumes. A new volume gets the node chosen for the task as its home.
+//! Places a task on the node that holds the task's volumes. If a volume is new, the node that is chosen for the task is
+//! recorded as the holder of that volume.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The main phase of a deploy: writes each service of the revision once its `depends_on` conditions are met. At the end
-//! it removes the services that the revision no longer has.
+//! The main phase of a deploy: creates or updates each of the stack's services once its `depends_on` conditions are
+//! met. At the end it removes the services that the Compose file no longer has.
 
 use skep_model::deploys::stack::{Condition, Content, Failure, Outcome, Revision, Rollout, StackService};
 use skep_model::services::service::Service;

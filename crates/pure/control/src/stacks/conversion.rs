@@ -1,10 +1,12 @@
-//! Moves a database's data to a new major version, before a revision's services are written (ADR 0058).
+//! Converts a database's data to a new major version of its server, before a deploy updates the stack's services (ADR
+//! 0058).
 //!
 //! ```text
 //!   Closing: the old server runs without clients --> BackingUp: it dumps --> Restoring: the new server loads
 //! ```
 //!
-//! No client can write after the dump has begun. Until the restore has ended, the volume has only the old files.
+//! Clients cannot write once the dump has begun. The volume holds only the old version's files until the new server has
+//! loaded the whole dump.
 
 use std::collections::BTreeMap;
 

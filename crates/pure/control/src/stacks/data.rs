@@ -1,5 +1,5 @@
-//! The data steps of a deploy: the backup before a deploy that can change data, and the restore in a rollback that
-//! includes data (ADR 0043).
+//! The steps of a deploy that concern volumes: a backup before a deploy that can change their data, and a restore in a
+//! rollback that also brings the old data back (ADR 0043).
 
 use std::collections::{BTreeMap, BTreeSet};
 

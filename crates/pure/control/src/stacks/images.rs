@@ -1,4 +1,4 @@
-//! Pulls a revision's images onto the nodes before any service changes. It also keeps two copies of each image that is
+//! Pulls a deploy's images onto the nodes before any service changes. It also keeps two copies of each image that is
 //! in no registry (ADR 0033).
 //!
 //! ```text

@@ -1,5 +1,6 @@
-//! Removes what a stack no longer needs between deploys: old revisions and networks, or the whole stack. Volumes stay,
-//! except those of a preview.
+//! Removes what a stack no longer needs: the records (revisions) of old deploys, unused networks, or the whole stack.
+//!
+//! Volumes stay, unless the stack is a preview, which is a temporary copy of another stack.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Finds a stack's services and migrations in a View, and their order.
+//! Finds a stack's services and migration jobs in the swarm's state, and sorts the services by their dependencies.
 
 use std::sync::Arc;
 

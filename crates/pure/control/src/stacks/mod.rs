@@ -7,9 +7,10 @@
 //!      +------------+--> TakingBack --> TakenBack | NotRestored
 //! ```
 //!
-//! A service's spec is written when it differs from the revision's, and never otherwise. So a new leader repeats
-//! nothing, and no migration runs twice. `apply` and `rollback` decide the order, `health` judges the tasks, and
-//! `write` changes a service. `data` has the backup or the restore that may come between `Fetching` and `Applying`.
+//! A *revision* is the stored content of one deploy. A service's spec is written when it differs from the revision's,
+//! and never otherwise. So a new leader repeats nothing, and no migration runs twice. `apply` and `rollback` decide the
+//! order, `health` judges the tasks, and `write` changes a service. `data` has the backup or the restore that may come
+//! between `Fetching` and `Applying`.
 
 mod apply;
 mod conversion;

@@ -1,4 +1,4 @@
-//! The progress of each service of a stack, for people who watch a deploy.
+//! Reports how far each service of a stack has got in a deploy, for display to users.
 
 use std::collections::BTreeMap;
 

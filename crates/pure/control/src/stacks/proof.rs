@@ -1,5 +1,6 @@
-//! Makes a deploy wait for the site checks of [`crate::visits`]. While an old task still serves, a new task gets no
-//! visitors until it passes a check. The deploy ends only when the new tasks answer.
+//! Makes a deploy wait until its new tasks answer the leader's test requests (the site checks of [`crate::visits`]).
+//!
+//! While an old task still serves, a new task gets no real requests until the new task has passed a check.
 
 use std::sync::Arc;
 use std::time::Duration;

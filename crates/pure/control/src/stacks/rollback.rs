@@ -1,5 +1,5 @@
-//! Returns the services of a failed deploy to the last good revision: the failed service first, then the others in the
-//! reverse order of the deploy. No job runs for that.
+//! Rolls the services of a failed deploy back to the last successful deploy: the failed service first, then the other
+//! services in the reverse order of the deploy. The rollback runs no jobs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

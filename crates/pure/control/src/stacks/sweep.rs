@@ -1,5 +1,6 @@
-//! Garbage collection for secrets and configs: removes the old versions, and the configs with a stack's shipped files,
-//! that nothing refers to any more.
+//! Garbage collection for secrets and configs: removes old versions that nothing refers to any more.
+//!
+//! This includes the configs in which a deploy has sent project files to the nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

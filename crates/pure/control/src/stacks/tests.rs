@@ -1,5 +1,5 @@
-//! Tests of deploys, in the test swarm of [`crate::tests`]. The leader keeps no memory between its decisions, as if it
-//! had just been elected.
+//! Tests of deploys, in the test swarm of [`crate::tests`]. The test leader keeps no memory between its decisions, as
+//! if it had just been elected.
 
 mod automation;
 mod two_copies;

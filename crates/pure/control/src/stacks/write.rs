@@ -1,5 +1,5 @@
-//! Updates one service to its spec in a revision. It first removes obsolete services that still hold the service's
-//! ports or data.
+//! Updates one service to its new spec in a deploy. Obsolete services that still hold this service's ports or data are
+//! removed first.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Helpers for the tests of automation, which run in the small test swarm. Changes of leader and wrong clocks are left
-//! to the simulator.
+//! Helpers for the tests of automatic features, such as autoscaling and schedules. These tests run in the small fake
+//! swarm of [`crate::tests`]. Changes of leader and wrong clocks are left to the simulator.
 
 mod canaries;
 pub(crate) mod images;

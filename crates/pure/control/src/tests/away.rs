@@ -1,5 +1,5 @@
-//! Tests of tasks whose node is down: which tasks are left alone, which wait for the failover delay, and what hosts are
-//! told.
+//! Tests of tasks whose node is down: which tasks are not replaced, which are replaced only after a delay, and which
+//! fencing instructions the hosts get.
 
 use std::time::Duration;
 

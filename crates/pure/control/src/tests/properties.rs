@@ -1,5 +1,5 @@
-//! Property tests: whatever happens in whatever order, the swarm converges to what users asked for, and the leader
-//! needs no memory.
+//! Property tests: after any random sequence of commands and faults, the swarm converges to what users asked for. This
+//! must also hold if the leader remembers nothing between its decisions.
 
 use proptest::prelude::*;
 use skep_model::nodes::node::Availability;

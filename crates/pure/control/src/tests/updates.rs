@@ -1,4 +1,4 @@
-//! Tests of updates that fail, as tables, with the actions and texts of swarmkit's updater.
+//! Table-driven tests of rolling updates that fail. The failure actions and status messages must match swarmkit's.
 
 use skep_model::deploys::validate::UPDATE_DEADLINE_LABEL;
 use skep_model::services::service::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};

@@ -1,5 +1,5 @@
-//! Decides whether a service serves again after it was started or restarted. All commands that wait for a service
-//! outside a deploy use this answer.
+//! Decides whether a service is ready for requests again after it was started or restarted. All commands that wait for
+//! a service outside a deploy use this answer.
 
 use skep_model::Timestamp;
 use skep_model::monitoring::overview::StartProof;

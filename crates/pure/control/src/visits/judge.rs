@@ -1,5 +1,5 @@
-//! Turns the results of the site checks into a verdict: whether a service serves its visitors, and whether its new
-//! release is good.
+//! Decides whether a service serves its visitors, and whether its new release is good. The verdict is based on the
+//! *site checks*, which are the leader's test requests to the service's tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,11 +2,14 @@
 //! works (ADR 0044).
 //!
 //! ```text
-//!   View --sites--> orders --caller--> answers --> sights, traffic --judge--> SiteVerdict, the end of a probation
+//!   View --sites--> orders --caller--> answers --> observations, traffic --judge--> SiteVerdict, end of a probation
 //! ```
 //!
-//! The caller runs [`Visitor::step`], writes its changes, carries out its orders, and passes each result to
-//! [`Visitor::take`]. The answers stay in the leader's memory. A new leader keeps each verdict until it has its own.
+//! A new task is *on probation* until the leader has seen it answer. During that time the task gets no connections.
+//!
+//! The caller runs [`Visitor::step`], writes the resulting changes to the store, sends the resulting test requests
+//! (orders), and passes each answer to [`Visitor::take`]. The answers are kept only in the leader's memory. A new
+//! leader keeps each stored verdict until its own checks produce a verdict.
 
 mod backends;
 mod comeback;

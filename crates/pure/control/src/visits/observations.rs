@@ -1,5 +1,5 @@
-//! The state of the site checks for one running task: its last answers, the ports that it listens on, and when it is
-//! checked next.
+//! What the leader's test requests have found out about one running task: the task's last answers, the ports on which
+//! it listens, and when it is checked next.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

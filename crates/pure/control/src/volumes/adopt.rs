@@ -1,5 +1,7 @@
-//! Creates the swarm's record of a volume when a service first uses it. If a node already has data in that volume, this
-//! node becomes the volume's home.
+//! Creates the swarm's record of a volume when a service first uses the volume.
+//!
+//! If a node already has data in that volume, the record names this node as the volume's *home*, the node that holds
+//! the data.
 
 use std::collections::BTreeSet;
 

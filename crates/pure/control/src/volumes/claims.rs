@@ -1,5 +1,5 @@
-//! Resolves the `PersistentVolumeClaims` of pods to skep's volumes, for the scheduler, and to the mounts that a host
-//! gets.
+//! Maps the `PersistentVolumeClaims` of pods to skep's volumes. The scheduler uses the result to place a pod, and the
+//! pod's host gets the result as mounts.
 
 use std::sync::Arc;
 

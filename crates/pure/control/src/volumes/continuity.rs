@@ -1,5 +1,5 @@
-//! Remembers what a service's data depends on besides its files: the host name, and the passwords stored in a database
-//! (ADR 0058).
+//! Remembers two things besides files that a service's data depends on: the container's host name, and the passwords
+//! stored in a database (ADR 0058).
 //!
 //! The service's next tasks get these values. This applies only to services of `skep deploy`.
 

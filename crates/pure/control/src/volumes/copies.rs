@@ -1,5 +1,5 @@
-//! Restricts a task to the nodes that already have files in its volumes and bind mounts, when the swarm has recorded no
-//! home node for this data.
+//! Restricts a task to the nodes that already have files in the task's volumes and bind mounts. This applies when the
+//! swarm has not recorded which node holds the data.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;

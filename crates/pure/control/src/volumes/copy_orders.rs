@@ -1,4 +1,4 @@
-//! Builds the order that tells a host what to do with its copy of a replicated volume.
+//! Builds the leader's instructions (the *order*) that tell a host what to do with its copy of a replicated volume.
 
 use skep_model::NodeId;
 use skep_model::data::volume::replication::{CopyOrder, CopyRole, LinkOrder, Pair, PairPhase, ReplicationOrder};

@@ -1,4 +1,4 @@
-//! Says beforehand what a drain would do with a node's volumes.
+//! Predicts what draining a node would do with the node's volumes: where each volume would move, or why it would stay.
 
 use skep_model::NodeId;
 use skep_model::nodes::node::Availability;

@@ -1,5 +1,5 @@
-//! Decides whether tasks can follow their volumes to another node although they also have bind mounts, whose files do
-//! not move.
+//! Decides whether the bind mounts of tasks allow the tasks' volumes to move to another node. The tasks move with their
+//! volumes, but the files in a bind mount stay behind.
 
 use skep_model::NodeId;
 use skep_store::View;

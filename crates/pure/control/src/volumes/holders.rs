@@ -1,4 +1,4 @@
-//! Reads from the hosts' reports which nodes have files in a volume or a folder.
+//! Reads from the hosts' reports which nodes have files in a volume or in the host folder of a bind mount.
 
 use std::collections::BTreeMap;
 

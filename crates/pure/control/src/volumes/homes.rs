@@ -1,5 +1,7 @@
-//! Keeps the swarm's record of a volume in line with what the hosts report. It also expires old copies of the volume,
-//! and removes the record when nothing is left.
+//! Updates the swarm's record of a volume from the hosts' reports, including which node holds the data (the volume's
+//! *home*).
+//!
+//! The module also expires old copies of the volume, and removes the record when no copy is left.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Handles copies of a volume that appear on nodes other than its home. From each copy's marker (the volume's id and
-//! epoch), it decides which copy is the real data and which may be a cloned disk.
+//! Handles copies of a volume that appear on an unexpected node, one that is not recorded as holding the volume's data.
+//!
+//! Each copy has a *marker*: the volume's id, and an epoch number that is higher for a later copy. From the markers,
+//! the module decides which copy is the real data, and which copy may be on a cloned disk.
 
 use skep_model::NodeId;
 use skep_model::data::volume::Home;

@@ -3,15 +3,18 @@
 //! Each volume has a *home*, the node that holds its data. This module decides where the home is, when the data moves,
 //! and where the volume's tasks may run.
 //!
-//! `uses` finds the services of each volume, and the groups of volumes that must be on one node. `homes` keeps each
-//! record in line with the hosts' reports, and `adopt` makes the records. `moves` takes a group to another node.
-//! `place` tells the scheduler where a task's data is, and `orders` tells the hosts what to do. The hosts' half is
-//! `agent::volumes`. `backups` and `standby` make further copies, as the labels that `policies` reads say.
-//! `replication` keeps a second copy that has every write.
+//! - `uses` finds the services of each volume, and the groups of volumes that must be on one node.
+//! - `adopt` creates the record of a volume, and `homes` updates the record from the hosts' reports.
+//! - `moves` takes a group of volumes to another node.
+//! - `place` tells the scheduler where a task's data is.
+//! - `orders` tells the hosts what to do. The hosts carry out the orders in `agent::volumes`.
+//! - `policies` reads the labels that ask for backups and standby copies. `backups` and `standby` make these copies.
+//! - `replication` keeps a second copy that receives every write.
+//! - `replicas` has the rules for a volume that several replicas mount.
 //!
-//! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `history` has
-//! the node on which a folder of the host was written, and `folders` keeps volumes from leaving such a folder behind.
-//! `replicas` has the rules for a volume that several replicas name.
+//! Some data has no recorded home. `search` asks the nodes whether they have such data, and `copies` reads the answers.
+//! `history` records the node on which a service wrote to a bind mount. `folders` prevents a move of volumes that would
+//! separate a task from the files in its bind mount.
 
 mod adopt;
 mod backups;

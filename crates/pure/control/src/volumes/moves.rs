@@ -6,8 +6,9 @@
 //!      \_________________________________\______ any failure: the source stays the home
 //! ```
 //!
-//! The switch is one change of each record. No task is sent to the target before it, so a move can be given up at any
-//! time before it, and never after.
+//! The *home* is the node that holds a volume's data. Once its copy is complete, the target node reports the copy's
+//! *marker*, which identifies the copy. One change of each volume's record then makes the target the home. No task is
+//! sent to the target before this switch. So a move can be cancelled at any time before the switch, but never after it.
 
 mod destination;
 mod handover;

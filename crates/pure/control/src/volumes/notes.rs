@@ -1,5 +1,7 @@
-//! Tells every host which node holds each volume and which services write to it. It also finds the plain container that
-//! blocks a task by writing to the task's data (ADR 0022).
+//! Builds a *note* about each volume, which every host is sent. The note names the node that holds the volume's data,
+//! and the services that write to the volume (ADR 0022).
+//!
+//! The module also tells why a task waits when a standalone container (`docker run`) writes to the task's volume.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Tells each host what to do about its volumes, and holds back tasks whose volumes it has not confirmed yet.
+//! Tells each host what to do about its volumes. A new task is held back until its host has reported that the task's
+//! volumes exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

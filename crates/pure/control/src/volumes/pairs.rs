@@ -1,5 +1,5 @@
-//! Queries about replicated volumes, from their records and the hosts' reports, including why a volume's tasks wait
-//! (ADR 0054).
+//! Read-only queries about replicated volumes (ADR 0054), such as why a volume's tasks cannot start. They read the
+//! swarm's stored records of the volumes, and the hosts' reports.
 
 use std::collections::BTreeSet;
 

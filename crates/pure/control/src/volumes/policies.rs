@@ -1,5 +1,7 @@
-//! Computes a volume's backup and standby policy from the labels of all mounts that write to it. It stores the part of
-//! the policy that must outlive these mounts.
+//! Computes a volume's policy for backups and standby copies, from the labels of the services that write to the volume,
+//! and from the labels of their mounts.
+//!
+//! The module also stores the part of the policy that must stay in force when these services or labels are gone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

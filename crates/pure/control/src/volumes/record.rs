@@ -1,5 +1,5 @@
-//! Editable copies of the volumes' records for one decision of the leader, with queries such as whether a volume's node
-//! is up and has the data.
+//! Working copies of the swarm's records of volumes, which the leader edits during one reconciliation pass. They also
+//! answer queries, such as whether a volume's node is up and has the data.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,12 @@
-//! The rules for a volume that several replicas of one service mount, when no label says whether they share it.
+//! The rules for a volume that several replicas of one service mount, when no label says whether the replicas share the
+//! volume.
 //!
-//! Replicas that only read all run on the volume's home node. Of replicas that write, one runs there and the others
-//! wait: on another node they would start empty, and on the same node they would be a second server on the same files.
-//! The exception is replicas that start together, on a volume that another service also writes to. They are assumed to
-//! share the volume.
+//! If the replicas only read, they all run on the node that holds the volume. If they write, one replica runs on that
+//! node and the others wait. On another node, a second replica would start with an empty volume. On the same node, it
+//! would be a second server on the same files.
+//!
+//! There is one exception. Replicas are assumed to share the volume if they were started together, and another service
+//! also writes to the volume.
 
 use std::collections::BTreeSet;
 

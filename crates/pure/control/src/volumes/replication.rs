@@ -1,10 +1,14 @@
 //! The leader's side of replicated volumes, which DRBD mirrors between two hosts (ADR 0054). The leader maintains the
 //! two block copies, and decides which copy continues after a failure.
 //!
-//! `phases` steps a pair through its phases, and `arbiter` chooses the copy that goes on after a failure. `seconds`
-//! finds a node for the second copy, and `links` connects the two. `conversion` turns a folder into a device and back.
-//! `adoption` makes a pair of a copy that the record does not have. `copy_orders` and `pairs`, beside this module,
-//! only read the records. The hosts' half is `agent::volumes::replication`.
+//! - `phases` is the state machine of a volume's two copies.
+//! - `arbiter` chooses the copy that continues after a failure.
+//! - `seconds` finds a node for the second copy, and `links` connects the two copies.
+//! - `conversion` turns a volume's folder into a block device, and back.
+//! - `adoption` starts replication from a copy that the volume's record does not list.
+//!
+//! The sibling modules `copy_orders` and `pairs` only read the records. The hosts' side is
+//! `agent::volumes::replication`.
 
 mod adoption;
 mod arbiter;

@@ -1,9 +1,9 @@
-//! Asks all nodes whether they have files in a task's volume or bind mount, when the swarm has recorded no home node
-//! for it.
+//! Asks all nodes whether they have files in a task's volume or bind mount. This is needed when the swarm has not
+//! recorded which node holds the data.
 //!
 //! The leader asks before it places the task, and before the task's other volumes move to another node. The questions
-//! are derived from the waiting tasks, so they need no stored state. An answer repeats the time in its question, which
-//! proves that the host looked after the task was created.
+//! are derived from the waiting tasks, so they need no stored state. Each question carries the task's creation time,
+//! and the answer repeats that time. This proves that the host searched after the task was created.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

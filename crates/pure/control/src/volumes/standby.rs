@@ -1,5 +1,8 @@
-//! Chooses a second node to keep a standby copy of a group of volumes, and promotes the standby when the node with the
-//! data is down (ADR 0031).
+//! Chooses a second node to keep a standby, a periodically updated copy of volumes that are mounted together
+//! (ADR 0031).
+//!
+//! If the node with the volumes goes down and a label allows a failover, this module replaces the volumes with their
+//! standby.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

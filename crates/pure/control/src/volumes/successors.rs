@@ -1,5 +1,8 @@
-//! Finds the tasks that have bind mounts, and that would need these folders on another node if their volumes moved
-//! there.
+//! Predicts which tasks with bind mounts would start on another node if their services' named volumes moved to that
+//! node.
+//!
+//! Bind-mounted folders do not move with the volumes. So the leader first checks that the other node has the folders
+//! that the predicted tasks mount.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! A cache of the volumes that each task mounts. Without it, rules that look at each of a task's volumes would take
-//! quadratic time.
+//! A cache of the volumes that each task mounts. Without the cache, the list would be built again for each of the
+//! task's volumes, which takes quadratic time.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

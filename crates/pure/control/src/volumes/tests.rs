@@ -1,5 +1,5 @@
-//! The fixture for the tests of volumes. Its fake hosts follow the agent's real decisions, and copying advances only
-//! when the test says so.
+//! The fixture for the tests of volumes: a swarm with fake hosts. The hosts handle their volumes with the real logic of
+//! the crate `agent`. A transfer of data advances only when the test says so.
 
 mod backups;
 mod disks;

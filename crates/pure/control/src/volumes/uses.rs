@@ -1,4 +1,5 @@
-//! Finds the services that use each volume, and the groups of volumes that must be on one node because of them.
+//! Finds the services that use each volume. Also groups the volumes that must be on the same node because a task mounts
+//! them together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,5 +1,7 @@
-//! Keeps a service on the node where it last wrote to a bind mount, if it was the only writer. The same path on another
-//! node holds an older copy, unless both nodes mount it from the same file server.
+//! Keeps a service on the node where the service last wrote to a bind mount, if its task was the only writer of that
+//! folder.
+//!
+//! On another node, the same path holds an older copy, unless both nodes mount the folder from the same file server.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The buffer of recent changes that watches read. It keeps the newest entries, within limits of age and memory.
+//! The buffer of recent changes that Kubernetes watches read. It keeps the newest changes, within limits of age and
+//! memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,8 +1,11 @@
-//! Finds the Kubernetes objects of one kind that the store's events may have changed.
+//! Finds the Kubernetes objects of one kind that a write to the swarm's store may have changed. The input is the events
+//! that the store emitted for the write.
 //!
-//! Naming too many objects only costs time, but naming too few loses a change. So an event or a kind without a rule
-//! here counts as changing all objects of the kind. One test checks the rules against a comparison of all objects, and
-//! with `CHECK_CHANGES=1` every test of this crate does.
+//! Listing too many objects only costs time, but listing too few makes a Kubernetes watch miss a change. So if this
+//! module has no rule for an event or for a kind, all objects of the kind count as changed.
+//!
+//! One test checks the rules by comparing all objects before and after each write. With `CHECK_CHANGES=1`, every test
+//! of this crate makes that check.
 
 use std::collections::BTreeSet;
 

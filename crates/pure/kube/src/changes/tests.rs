@@ -1,4 +1,4 @@
-//! Tests of watches and versions.
+//! Tests of Kubernetes watches and of `resourceVersion`: a watch misses no change, even when it is cut off and resumed.
 
 use std::time::Duration;
 

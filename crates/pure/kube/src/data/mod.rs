@@ -1,5 +1,5 @@
-//! Kubernetes `ConfigMaps` and Secrets. The stored object has only their keys, and a separate `DataSet` of the same
-//! name has the values.
+//! Kubernetes `ConfigMaps` and Secrets. Each is stored as two records of the same name: the object with its keys but
+//! without their values, and a `DataSet` with the values.
 
 mod derived;
 

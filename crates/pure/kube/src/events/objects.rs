@@ -1,4 +1,5 @@
-//! Computes the Kubernetes Events of workloads, claims, Services and routes.
+//! Computes the Kubernetes Events of workloads, `PersistentVolumeClaims`, Services and routing objects such as
+//! Ingresses.
 
 use std::collections::BTreeMap;
 

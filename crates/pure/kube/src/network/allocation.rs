@@ -1,4 +1,5 @@
-//! Chooses a Service's address and node ports, and keeps them through updates that leave them out.
+//! Allocates a Kubernetes Service's cluster IP and node ports. An update that omits these fields keeps their old
+//! values.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

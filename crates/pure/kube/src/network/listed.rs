@@ -1,4 +1,5 @@
-//! Compiles the backends that users list in Endpoints and EndpointSlices.
+//! Reads the addresses that users write by hand in Endpoints and `EndpointSlices`, and stores them as backends of a
+//! Service.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! Computes what clients see of Services: their status, their problems, and the Services that skep provides without a
-//! stored object.
+//! Computes the status of Kubernetes Services, and finds the Services whose published ports do not work. Also builds
+//! the objects for built-in Services, such as the one for DNS.
 
 use serde_json::{Value, json};
 use skep_control::pod_network::Services;

@@ -1,4 +1,5 @@
-//! The kind Service: checks a Kubernetes Service, and compiles it to the resource that the leader reads.
+//! The kind Service: checks a Kubernetes Service, and compiles it to a `ClusterService`, the typed form from which the
+//! swarm's leader sets up load balancing.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Compiles one container of a `PodSpec` to a swarm container spec. Other modules add its mounts and its order in the
-//! pod.
+//! Compiles one container of a `PodSpec` to a swarm container spec. Other modules add the container's mounts and its
+//! place in the pod's start order.
 
 use serde_json::Value;
 use skep_kubeapi::{Status, quantity};

@@ -1,4 +1,5 @@
-//! Compiles a PodSpec to the template of a task, and shows a task's status as a pod's.
+//! Translates between Kubernetes pods and swarm tasks: a `PodSpec` becomes a task template, and a task's status becomes
+//! a pod status.
 
 mod columns;
 mod container;

@@ -1,4 +1,5 @@
-//! Compiles a pod's network, its ports on the host, and its `resolv.conf` and `hosts`.
+//! Compiles the network settings of a `PodSpec` to those of a swarm service: which network the pod joins, its host
+//! ports, and the contents of its `resolv.conf` and `/etc/hosts`.
 
 use std::net::IpAddr;
 

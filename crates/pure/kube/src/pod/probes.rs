@@ -1,4 +1,4 @@
-//! Compiles a container's probes and hooks.
+//! Compiles a Kubernetes container's probes and its `postStart` and `preStop` hooks to skep's own types.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

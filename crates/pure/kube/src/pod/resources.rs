@@ -1,4 +1,5 @@
-//! Hands the requests and limits of a whole pod down to its containers, since a pod has no cgroup of its own.
+//! Converts pod-level CPU and memory requests and limits to requests and limits of the pod's containers. This is needed
+//! because skep gives a pod no cgroup of its own.
 
 use serde_json::Value;
 use skep_kubeapi::quantity;

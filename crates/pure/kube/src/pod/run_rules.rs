@@ -1,6 +1,7 @@
-//! Compiles the settings of how a container's runs begin and end. Release 0.2 accepted these fields but ignored them. A
-//! workload with pods from that release gets the settings only with its next change of template, so that an upgrade
-//! replaces no pod.
+//! Compiles the `PodSpec` settings that control how a container starts and ends.
+//!
+//! skep 0.2 accepted these fields but ignored them. So a workload whose pods were created by skep 0.2 gets the settings
+//! only when its pod template next changes. This keeps an upgrade of skep from replacing pods.
 
 use serde_json::Value;
 use skep_model::kubernetes::pod_identity::PodIdentity;

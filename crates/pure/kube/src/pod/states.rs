@@ -1,4 +1,5 @@
-//! Shows the state of one container of a task, with Kubernetes' reasons.
+//! Builds the Kubernetes status of one container of a task: waiting, running or terminated, with the `reason` that
+//! Kubernetes would give.
 
 use std::borrow::Cow;
 

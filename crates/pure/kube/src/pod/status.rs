@@ -1,4 +1,4 @@
-//! Shows a task's status as that of a pod.
+//! Builds a Kubernetes pod's `status` from the status of the swarm task that runs the pod.
 
 use serde_json::{Value, json};
 use skep_model::Timestamp;

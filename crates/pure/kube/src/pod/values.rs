@@ -1,4 +1,5 @@
-//! Reads the values in a PodSpec: numbers, paths, and the origins of variables and files.
+//! Reads values from a `PodSpec`: numbers, paths, and the sources of environment variables and mounted files, such as a
+//! `ConfigMap`.
 
 use std::time::Duration;
 

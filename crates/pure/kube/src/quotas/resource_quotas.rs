@@ -1,7 +1,8 @@
 //! Kubernetes `ResourceQuotas`. A quota adds up what the objects of a namespace ask for, and refuses a write that would
-//! exceed it.
+//! exceed the quota.
 //!
-//! Each quota is also compiled to a [`PodQuota`], by which the leader limits `CronJobs` and autoscalers.
+//! The swarm's leader also adds pods without an API request, for `CronJobs` and autoscalers. So each quota is compiled
+//! to a [`PodQuota`], which the leader checks before it adds such pods.
 
 use serde_json::{Value, json};
 use skep_control::census::is_released;

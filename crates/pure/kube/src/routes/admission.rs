@@ -1,7 +1,8 @@
 //! Stores the HTTP routes of a Kubernetes object, and decides who may change them.
 //!
-//! As with routing labels, a caller with the operator role may keep the routes that an admin has deployed, but may not
-//! add or change any. A route could take the requests of any other stack.
+//! An operator is a user whose rights are limited to certain stacks. An operator may write an object again with the
+//! routes that an admin has deployed, but may not add or change a route. The reason is that a route could capture
+//! requests that are meant for any other stack. The same rule applies to the routing labels of Docker services.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
-//! Reads the annotations of ingress-nginx, Traefik and cert-manager. Reading an annotation removes it from the set, so
-//! whatever is left at the end is unsupported.
+//! Reads the ingress-nginx, Traefik and cert-manager annotations of an Ingress.
+//!
+//! The reader works on a copy of the annotations, and removes each annotation that it understands. Whatever is left at
+//! the end is unsupported.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Decides which listeners of a Gateway take a route, and for which hosts.
+//! Decides which listeners of a Gateway accept a Gateway API route, and for which host names.
 
 use serde_json::{Value, json};
 use skep_model::kubernetes::ObjectName;

@@ -1,5 +1,7 @@
-//! A built-in replacement for cert-manager: Certificate, Issuer and `ClusterIssuer`. The leader signs or orders the
-//! certificates, and then writes them to their Secrets.
+//! A built-in replacement for cert-manager, with its kinds Certificate, Issuer and `ClusterIssuer`.
+//!
+//! The swarm's leader signs each certificate itself or orders it from an ACME server, and then writes the certificate
+//! to a Secret.
 
 mod annotated;
 mod certificates;

@@ -1,5 +1,7 @@
-//! The kinds `IngressClass` and `GatewayClass`. skep's proxy serves a class that names skep's controller. It also
-//! serves an undefined class with a well-known public name, such as `nginx`.
+//! The kinds `IngressClass` and `GatewayClass`.
+//!
+//! skep's proxy serves the routes of a class whose controller field names skep. It also serves the routes of a class
+//! that nobody has created, if the class has a name that usually means public access, such as `nginx`.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

@@ -1,5 +1,5 @@
-//! The Gateway API's kind Gateway. A Gateway starts no process here: its listeners select ports of skep's proxy, and
-//! say which routes may use them.
+//! The Gateway API's kind Gateway. skep starts no process for a Gateway. The Gateway's listeners select ports of skep's
+//! built-in proxy, and say which routes may use those ports.
 
 use std::collections::BTreeSet;
 

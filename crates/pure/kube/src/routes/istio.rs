@@ -1,4 +1,5 @@
-//! Istio's kinds, compiled to rules for the calls between pods, and to route sets for requests from outside.
+//! Istio's kinds of objects. They are compiled to rules for the calls between pods, and to proxy routes for the
+//! requests from outside the swarm.
 
 mod authentication;
 mod authorization;

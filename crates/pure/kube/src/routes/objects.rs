@@ -1,5 +1,7 @@
-//! Looks up the objects that a route refers to. While a write is compiled, the lookup includes that pending write. For
-//! a status, it sees only the committed state.
+//! Looks up the Kubernetes objects that a route refers to, such as Gateways.
+//!
+//! During a write request, a lookup also sees the request's own uncommitted changes. When a route's status is computed,
+//! a lookup sees only the committed state.
 
 use serde_json::Value;
 use skep_model::kubernetes::ObjectName;

@@ -1,4 +1,5 @@
-//! Decides which undefined `IngressClasses`, `GatewayClasses` and Gateways skep's proxy serves.
+//! A route can name an `IngressClass`, a `GatewayClass` or a Gateway that nobody has created. This module decides for
+//! which such names skep's proxy serves the route anyway.
 //!
 //! Clusters often keep a route private by giving it a private class, but skep's proxy answers on every host. A private
 //! class can have any name, so this module lists the names that are known to be public.

@@ -1,4 +1,5 @@
-//! The rules of an HTTPRoute or a TCPRoute: matches, filters and backends.
+//! Compiles the `rules` of an `HTTPRoute` or a `TCPRoute`, with their matches, filters and backends, to routes of
+//! skep's proxy.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

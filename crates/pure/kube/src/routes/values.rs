@@ -1,4 +1,4 @@
-//! Checks the names, ports and lists in routes.
+//! Reads and validates the fields of routing objects, such as names, ports and lists. An error names the field's path.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

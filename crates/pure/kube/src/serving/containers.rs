@@ -1,5 +1,5 @@
-//! Finds the container that a request for logs, exec, attach or port-forward refers to, and builds the order for that
-//! container's host.
+//! Finds the container that a request for logs, exec, attach or port-forward refers to, and builds the message that
+//! tells the container's host what to do.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Rewrites the redirects and links of a proxied server, so that they lead through the proxy again.
+//! Rewrites the redirects and links in a response from the Kubernetes API's subresource `proxy`, so that a client that
+//! follows them goes through that subresource again.
 
 /// A longer tag passes unchanged.
 const MAX_TAG_BYTES: usize = 16 << 10;

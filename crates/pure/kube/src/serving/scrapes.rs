@@ -1,4 +1,5 @@
-//! Builds the metrics pages that Prometheus scrapes from a Kubernetes cluster, out of a host's own metrics.
+//! Builds the Prometheus `/metrics` pages of a Kubernetes API server, a kubelet and cAdvisor. The numbers come from the
+//! metrics page that each skep host already has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};

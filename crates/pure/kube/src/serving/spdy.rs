@@ -1,4 +1,5 @@
-//! The frames of SPDY/3.1 that exec, attach and port-forward use. Kubernetes' clients have no flow control.
+//! Encodes and decodes the SPDY/3.1 frames that exec, attach and port-forward use. Flow control is left out, because
+//! Kubernetes' clients do not use it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Tests of URLs, selectors and pages.
+//! Tests of how the Kubernetes API reads request URLs, filters by label selectors, and splits a long list into pages.
 
 use serde_json::json;
 use skep_kubeapi::Status;

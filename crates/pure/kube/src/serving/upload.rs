@@ -1,4 +1,4 @@
-//! Reads the body and the options of a request that writes.
+//! Reads the body and the options of a Kubernetes API request that creates, changes or deletes an object.
 
 use serde_json::{Value, json};
 use skep_access::kubernetes::User;

@@ -1,8 +1,11 @@
 //! Produces the events of a Kubernetes watch from the manager's log of changes.
 //!
-//! Events from entry N of the Raft log have the resource version 2N, like their objects. Lists and bookmarks have 2N+1.
-//! A client resumes from the last version that it got, perhaps on another manager. A client at 2N is sure to have only
-//! the first event of that entry, so it gets the entry's other events again. Most entries have only one event.
+//! The events from entry N of the Raft log have the resource version 2N, and so do the objects in these events. Lists
+//! and bookmarks have the version 2N+1.
+//!
+//! A client resumes a watch from the last version that it received, perhaps on another manager. A client that resumes
+//! from 2N may have received only the first event of entry N, so the other events of that entry are sent again. Most
+//! entries have only one event.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! PersistentVolumeClaims: their status, and what their deletion does to the data.
+//! The kind `PersistentVolumeClaim`: computes a claim's status, and decides what happens to the data when a claim is
+//! deleted.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

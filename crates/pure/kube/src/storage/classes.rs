@@ -1,5 +1,5 @@
-//! The kind `StorageClass`. In skep, classes differ only in their name, their reclaim policy and their number of
-//! copies.
+//! The kind `StorageClass`. In skep, classes differ only in their name, their reclaim policy, and the number of copies
+//! that each of their volumes has.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

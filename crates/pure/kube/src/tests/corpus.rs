@@ -1,9 +1,11 @@
-//! Says which real applications skep accepts, and why it refuses the others. Their manifests are not in the project.
+//! Applies the Kubernetes manifests of real applications, and prints which applications skep accepts and why it refuses
+//! the others. The manifests are not in this repository.
 //!
 //!     SKEP_KUBE_CORPUS=FOLDER cargo test -p skep-kube corpus -- --nocapture
 //!
-//! The folder has one file of manifests for each application, and a file `ORIGINS` with lines `FILE step STEP …`.
-//! An application must be accepted unless its step is `-`. Without the variable, the test has one of our own.
+//! The folder has one file of manifests for each application, and a file `ORIGINS` with lines `FILE step STEP …`. A
+//! `STEP` of `-` means that skep may refuse the application. With any other `STEP`, a refusal fails the test. Without
+//! `SKEP_KUBE_CORPUS`, the test uses skep's own sample in `src/tests/corpus`.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Tests of custom resources, and of the statuses that clients write.
+//! Tests of Kubernetes custom resources, and of clients that write an object's `status` themselves.
 
 use serde_json::{Value, json};
 use skep_kubeapi::patch::PatchType;

@@ -1,5 +1,5 @@
-//! Tests of edge cases that could expose something by accident: private load balancers, exceptions in network policies,
-//! and the logs of Docker's tasks.
+//! Tests of cases that could expose something by accident: a load balancer that is meant to be private, `except` in a
+//! network policy, and a service account that asks for a Docker service's logs.
 
 use serde_json::json;
 use skep_access::kubernetes::User;

@@ -1,4 +1,5 @@
-//! Builds the object that a client wants from the request's body and the object's present state.
+//! Checks the Kubernetes object in a write request: its fields must have the right types, and its kind, name and
+//! namespace must match the URL. Also makes up a name for `generateName`.
 
 use serde_json::Value;
 use skep_kubeapi::custom::{add_defaults, prune};

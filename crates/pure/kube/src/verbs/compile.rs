@@ -1,5 +1,5 @@
-//! Validates and compiles an object, and adds its storing or removal to the pending write. It also adds the changes to
-//! other objects that follow from this.
+//! Validates and compiles a Kubernetes object, and adds the object's new state or its removal to the request's pending
+//! write. Also adds the resulting changes to other objects.
 
 use serde_json::Value;
 use skep_kubeapi::{Resource, Status, catalog, defaults, validate};

@@ -1,6 +1,8 @@
-//! Garbage collection of objects whose owner has vanished without a deletion, or has never existed.
+//! Garbage collection of Kubernetes objects whose owner (in `ownerReferences`) has disappeared without a delete
+//! request, or has never existed.
 //!
-//! Such owners are noted when the dependent object is written, so the leader's sweep need not look at any other object.
+//! When an object is written, skep records which of its owners could be missing in one of these ways. So the leader's
+//! background clean-up has to check only the objects with such a record.
 
 use std::collections::BTreeMap;
 

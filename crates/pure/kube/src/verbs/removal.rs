@@ -1,7 +1,7 @@
 //! Takes an object from the delete request to its removal from the store.
 //!
-//! While the object has to wait, it is terminating, and the leader's sweep retries the removal after each change. As in
-//! Kubernetes, a finalizer records what is to happen to the object's dependents.
+//! An object that cannot be removed yet is marked as terminating. The leader's background clean-up retries the removal
+//! after each change of the state. As in Kubernetes, a finalizer records what is to happen to the object's dependents.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

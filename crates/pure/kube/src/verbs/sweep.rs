@@ -1,7 +1,8 @@
 //! The leader's sweep, a background clean-up of Kubernetes objects. It empties terminating namespaces, and removes
 //! objects that are due for deletion, have expired or have lost their owners.
 //!
-//! It also creates the claims of a `StatefulSet` that was scaled without a write to its object.
+//! The sweep also creates the missing `PersistentVolumeClaims` of a `StatefulSet` that was scaled outside the
+//! Kubernetes API, such as by an autoscaler.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! Adoption of pods: a new `ReplicaSet` or `ReplicationController` takes over the user-created pods that its selector
 //! matches.
 //!
-//! These pods keep their own services, and the set creates that many fewer pods.
+//! Each user-created pod runs as a swarm service of its own, and keeps that service after the adoption. For each
+//! adopted pod, the `ReplicaSet` or `ReplicationController` creates one pod less.
 
 use serde_json::{Value, json};
 use skep_model::kubernetes::ObjectName;

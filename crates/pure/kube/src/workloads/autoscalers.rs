@@ -1,4 +1,5 @@
-//! The kind `HorizontalPodAutoscaler`. An autoscaler is compiled to `skep.scale` labels on the service of its target.
+//! The kind `HorizontalPodAutoscaler`. An autoscaler is compiled to `skep.scale` labels on the swarm service that runs
+//! the workload to be scaled.
 
 use serde_json::{Value, json};
 use skep_kubeapi::{Status, quantity};

@@ -1,4 +1,5 @@
-//! Shows Docker's services as workloads, with their images and commands only. kubectl can scale and restart them.
+//! Shows the services that were created through Docker's API as Kubernetes workloads, so that kubectl can list, scale
+//! and restart them. Of each container, only the image and the command are shown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! Decides which pods a workload controls. A pod whose labels no longer match the selector is released: it keeps
-//! running in the service, and a new pod takes its place.
+//! Decides which pods a workload controls.
+//!
+//! A pod whose labels no longer match the workload's selector is *released*. It keeps running as a task of the
+//! workload's swarm service, and the workload gets a new pod in its place.
 
 use serde_json::Value;
 use skep_control::census::is_released;

@@ -1,7 +1,8 @@
-//! Handles a workload that is deleted while its pods keep running.
+//! Handles a Kubernetes workload that is deleted while its pods keep running.
 //!
-//! The pods keep their service, so a new workload of the same name takes them over like any update, with the usual
-//! protection of names and storage.
+//! The swarm service that runs the pods stays. If a new workload of the same name is created, it takes the pods over by
+//! an ordinary update of that service. As in any update, a new pod then waits for an old pod whose name or storage it
+//! needs.
 
 use std::collections::BTreeSet;
 

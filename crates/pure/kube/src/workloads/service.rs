@@ -1,4 +1,5 @@
-//! Compiles the parts of a workload's service that are the same for all kinds of workloads.
+//! Every Kubernetes workload is compiled to a swarm service. This module builds the parts of that service that are the
+//! same for all kinds of workloads.
 
 use std::time::Duration;
 

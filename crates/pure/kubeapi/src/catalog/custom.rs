@@ -1,4 +1,5 @@
-//! The catalog's entry for one version of a custom kind, without its schema.
+//! Describes one version of a custom resource kind for the catalog of served kinds: its names, its scope, its
+//! subresources and its table columns.
 
 use serde::Deserialize;
 

@@ -1,4 +1,5 @@
-//! The part of JSONPath that printer columns use: `.name`, `['name']`, `[0]`, `[-1:]`, `[*]` and `[?(@.a=="b")]`.
+//! The subset of JSONPath for the `additionalPrinterColumns` of a `CustomResourceDefinition`: `.name`, `['name']`,
+//! `[0]`, `[-1:]`, `[*]` and `[?(@.a=="b")]`.
 
 use serde_json::Value;
 

@@ -1,5 +1,7 @@
-//! Reads a `CustomResourceDefinition` from protobuf. It needs its own decoder, because its schemas are recursive and
-//! the generated schema table cannot describe recursive types.
+//! Decodes a `CustomResourceDefinition` from protobuf.
+//!
+//! The other kinds are decoded with a generated table of Kubernetes' types. That table cannot describe recursive types,
+//! and the schemas inside a definition are recursive.
 
 use serde_json::{Map, Value};
 

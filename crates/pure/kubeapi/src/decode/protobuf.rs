@@ -1,6 +1,7 @@
 //! Decodes a request in Kubernetes' protobuf encoding into the equivalent JSON.
 //!
-//! No type in the generated schema table is recursive, so the table limits the depth of a message.
+//! The decoder follows a generated table of Kubernetes' types. No type in that table is recursive, so a message cannot
+//! make the decoder recurse without limit.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

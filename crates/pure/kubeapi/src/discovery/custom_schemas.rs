@@ -1,4 +1,4 @@
-//! Publishes the OpenAPI schemas of custom kinds, which the generated schema table does not have.
+//! Builds the OpenAPI schemas that the API publishes for custom resource kinds, from their `CustomResourceDefinitions`.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Sets of paths into an object, and their form `fieldsV1`.
+//! A set of field paths in an object, such as the fields that one client owns in server-side apply. Converts the set to
+//! and from `fieldsV1`, its JSON form in `metadata.managedFields`.
 
 use std::collections::BTreeMap;
 

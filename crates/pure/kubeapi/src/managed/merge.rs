@@ -1,4 +1,5 @@
-//! Merges an applied configuration into the live object, and removes the fields that it has dropped.
+//! The merge step of server-side apply: merges a client's configuration into the live object, and removes the fields
+//! that the client has dropped since its last apply.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

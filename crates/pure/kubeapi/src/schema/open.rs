@@ -1,5 +1,6 @@
-//! Schemas for the kinds that the generated table does not have, such as custom kinds. They describe only the metadata,
-//! and how server-side apply merges the other fields.
+//! Schemas for the kinds that are missing from the generated table of Kubernetes' types, such as custom resource kinds.
+//!
+//! Such a schema describes only the object's metadata, and how server-side apply merges the other fields.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, PoisonError};

@@ -1,7 +1,9 @@
-//! Reads the table that `scripts/kubernetes/schema.py` generates. `README.md` beside it has its sources and licence.
+//! Reads the table of Kubernetes schemas that `scripts/kubernetes/schema.py` generates. The `README.md` beside the
+//! table names the table's sources and licence.
 //!
-//! The first line holds the types, which stay in memory from their first use. Each further line holds one OpenAPI
-//! schema with its descriptions, which are large and are read anew for each document.
+//! The first line of the table has all the types. They are loaded at their first use, and stay in memory. Each further
+//! line has one OpenAPI schema with its descriptions. These lines are large, so they are read again whenever an OpenAPI
+//! document is built.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};

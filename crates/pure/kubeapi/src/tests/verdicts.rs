@@ -1,4 +1,5 @@
-//! Compares defaults and checks with a real API server's, as `scripts/kubernetes/verdicts.py` has recorded them.
+//! Compares skep's defaults and validation with the answers of a real Kubernetes API server.
+//! `scripts/kubernetes/verdicts.py` has recorded those answers.
 
 use std::collections::BTreeSet;
 use std::io::BufReader;

@@ -1,5 +1,7 @@
-//! The helper for validating one field: it has the field's path, its old value, and the checks that many fields share.
-//! A missing field passes all checks but `required`.
+//! `Field`, a helper for validating one field of an object. It holds the field's path and its new and old values, and
+//! has the checks that many fields share.
+//!
+//! A missing field passes every check except `required`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

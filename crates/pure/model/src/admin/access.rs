@@ -1,4 +1,5 @@
-//! Roles, and the accounts and tokens that have them.
+//! Access control: the roles admin, operator (limited to certain stacks) and read-only, and the user accounts and
+//! tokens that are given these roles.
 
 use std::collections::BTreeSet;
 use std::fmt;

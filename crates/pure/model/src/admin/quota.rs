@@ -1,4 +1,4 @@
-//! The limits that an admin sets for the operators of a stack.
+//! A stack's quota: the limits on CPU, memory and replicas that an admin sets for the users who may change that stack.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,9 @@
 //! Container configuration as `docker create` describes it.
 //!
-//! These types have Docker's own JSON names (Engine API `ContainerConfig` and `HostConfig`), because the API takes
-//! them, the engine stores them beside the container, and `docker inspect` returns them: three copies of eighty fields
-//! would only drift apart (docs/contributing/adr/0003). Null and absent mean the default, as in Go.
+//! These types have Docker's own JSON names (Engine API `ContainerConfig` and `HostConfig`). The same types serve for
+//! API requests, for the file in which skep stores a container's configuration, and for `docker inspect`. Three
+//! separate definitions of eighty fields would drift apart (docs/contributing/adr/0003). A null or absent field means
+//! the default, as in Go.
 
 use std::collections::BTreeMap;
 

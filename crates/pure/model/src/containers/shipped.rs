@@ -1,8 +1,8 @@
 //! Shipped files: the files and folders beside a Compose file that a deploy sends to the nodes of the stack's tasks
 //! (ADR 0033).
 //!
-//! A [`FileTree`] is encoded as an archive, which is kept in a config or, if it is too large for one, in an image. A
-//! container's spec names the archive in a [`Shipped`].
+//! A [`FileTree`] is encoded as an archive. The archive is stored in a Swarm config, or in an image if it is too large
+//! for a config. A container's spec refers to the archive with a [`Shipped`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
 //! Backups of volumes and of the swarm's state (ADR 0029, 0030).
 //!
-//! [`BackupTarget`] says where they go, and a [`Policy`] when and how. A [`BackupRun`] is one backup, restore or
-//! upkeep, which hosts carry out by their [`RunOrder`]s and report as [`JobState`]s. [`BackupHistory`] has the results.
+//! [`BackupTarget`] says where backups are stored, and a [`Policy`] says when and how they are made. A [`BackupRun`] is
+//! one backup, restore or repository maintenance. Each host gets its part of a run as a [`RunOrder`], and reports its
+//! progress as [`JobState`]s. [`BackupHistory`] has the results.
 
 mod commands;
 mod dump;

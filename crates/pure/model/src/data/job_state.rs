@@ -1,4 +1,4 @@
-//! A host's report of one job of a backup or a restore.
+//! The progress and the result that a host reports for one *job*, such as the backup or the restore of one volume.
 
 use std::time::Duration;
 

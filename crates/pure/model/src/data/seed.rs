@@ -1,9 +1,10 @@
 //! Compares the project files that a deploy copies into a writable volume (the *seed*) with the files in that volume
 //! (ADR 0033).
 //!
-//! It is a three-way comparison of the seed, the record of the last seeding, and the volume's files. A deploy uses it
-//! to refuse what would cost data, and the node to decide each step, so both see the same. All paths begin at the
-//! volume's root. [`names`] says what a file's name tells about it.
+//! The comparison is three-way, between the new seed, the record of what the last deploy copied, and the volume's
+//! files. A deploy uses the comparison to refuse changes that would lose data. The node uses the same comparison to
+//! decide what to copy, so the two agree. All paths are relative to the volume's root. [`names`] guesses the kind of a
+//! file from its name.
 
 pub mod names;
 

@@ -1,8 +1,8 @@
 //! Named volumes that have a *home*: the node that has their data (ADR 0027).
 //!
-//! Three values describe them. [`Volume`] with its [`VolumeStatus`] is the leader's record. [`VolumeOrder`] tells one
-//! host what to do about a volume. [`HostVolumes`] is that host's report of its disk. [`mounts`] says which mounts of a
-//! service they apply to.
+//! Three values describe such a volume. [`Volume`] with its [`VolumeStatus`] is the leader's record. [`VolumeOrder`]
+//! tells one host what to do about the volume. [`HostVolumes`] is that host's report of its disk. [`mounts`] finds the
+//! mounts of a service whose volumes have a home.
 
 pub mod claims;
 pub mod database;

@@ -1,7 +1,8 @@
-//! Checks which stack owns a volume, before an operator's task may mount it.
+//! Checks which stack owns a volume before a task of an operator may mount the volume. An operator is a user whose
+//! rights are limited to certain stacks.
 //!
-//! Only the node that has the volume knows its labels, driver and options, so the checks run on that node, or on a
-//! manager with that node's answer.
+//! Only the node that has the volume knows the volume's labels, driver and options. So the checks run on that node, or
+//! on a manager that has asked that node.
 
 use std::collections::BTreeMap;
 

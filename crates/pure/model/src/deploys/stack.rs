@@ -4,8 +4,8 @@
 //!   Compose files --load, translate--> StackRequest --admit--> Revision --the leader's Rollout--> Outcome
 //! ```
 //!
-//! A user's write adds a [`Revision`] and makes it wanted. The leader writes its services in their order, and takes
-//! them back if one fails.
+//! A deploy adds a [`Revision`] and marks it as the wanted revision. The leader then updates the revision's services in
+//! the order of their dependencies, and rolls the services back if one of them fails.
 
 pub mod chores;
 pub mod git;

@@ -4,6 +4,8 @@
 //! pod --> the Service's address, in its host's proxy ==mutual TLS==> proxy of the other pod's host --> pod
 //!         routes; checks the caller's egress rules                   checks ingress rules and the guard
 //! ```
+//!
+//! The *guard*, `CallGuard`, combines the Istio policies that select the called pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};

@@ -1,4 +1,5 @@
-//! The names and labels by which Kubernetes objects find a pod.
+//! The Kubernetes identity of a task that runs as a pod: its namespace, name, labels, service account and named ports.
+//! Services and network policies find the pod by these values.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! The settings of a Kubernetes pod that are resolved on its host: variables and files that refer to `ConfigMaps` or
 //! Secrets, and the pod's own volumes.
 //!
-//! A reference has no namespace, so it cannot lead out of the pod's own.
+//! A reference to a `ConfigMap` or Secret has no namespace field, so a pod can refer only to objects in its own
+//! namespace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Network policies, and the firewall that they add up to for one pod.
+//! The compiled form of Kubernetes' `NetworkPolicies`, and the firewall rules of one pod, which combine all policies
+//! that select the pod.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

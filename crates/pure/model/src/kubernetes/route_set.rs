@@ -1,7 +1,8 @@
 //! The routes of one Ingress, HTTPRoute, TCPRoute or VirtualService of the Kubernetes API.
 //!
-//! Conditions are typed and never pass the parser of rules, so no path or header value can change a rule's meaning.
-//! Traefik's kinds have rules of their own, and become [`RouteSet::definitions`].
+//! A route's conditions are stored as typed values, and not as text in Traefik's rule syntax. So a crafted path or
+//! header value cannot change the meaning of a route. Traefik's own Kubernetes objects already contain such rule text,
+//! and become [`RouteSet::definitions`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Kubernetes' Services, and the network that they are on. Their resources are named `NAMESPACE/NAME`.
+//! The compiled form of Kubernetes' Services, and the overlay network that Services and pods share. Each Service is
+//! stored under the name `NAMESPACE/NAME`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

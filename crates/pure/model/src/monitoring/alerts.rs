@@ -1,5 +1,5 @@
-//! The stored state of alerts: which alerts each channel has been sent, and silences. The crate `monitor` decides which
-//! alerts exist.
+//! The stored state of alerts: which alerts were already sent to each notification channel, and which alerts a user has
+//! silenced. The crate `monitor` decides which alerts exist.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Result of `skep explain`: why a service is not as its spec asks, in sentences. Docker has no such command,
-//! so the names in the JSON are our own.
+//! The result of `skep explain`: sentences that say why a service does not run as its spec asks. Docker has no such
+//! command, so the names in the JSON are our own.
 
 use serde::{Deserialize, Serialize};
 

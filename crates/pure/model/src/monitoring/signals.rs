@@ -1,5 +1,7 @@
-//! Signals: measurements that are abnormal for a service, a host or the swarm (ADR 0060). This module has the stored
-//! form, and what hosts report for it. The crate `monitor` has the table of signals and their rules.
+//! Signals: measurements that are abnormal for a service, a host or the swarm (ADR 0060).
+//!
+//! This module has the stored form of signals, and the measurements that hosts report. The crate `monitor` has the
+//! table of signals and their rules.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The types of the site checks, by which the leader judges whether a service serves its visitors: the questions to
-//! hosts, their answers, and the verdict (ADR 0044).
+//! The types of the *site checks*, in which the leader sends test requests to a service's tasks (ADR 0044): the
+//! leader's orders to hosts, the hosts' answers, and the verdict on the service.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Swarm-scoped networks. (Bridge networks of one host belong to `net`; [`crate::worker::sandbox`] describes them.)
+//! Swarm-scoped networks, such as overlays. The bridge networks of a single host are described in
+//! [`crate::worker::sandbox`] instead, and are managed by the crate `net`.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};

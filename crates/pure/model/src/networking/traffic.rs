@@ -1,5 +1,7 @@
-//! Connection settings from labels of services and nodes: which task gets a connection, which client address it sees,
-//! and who may connect. They are labels because the stock CLI and stack files can set them.
+//! The labels of services and nodes that control connections: which task gets a connection, which client address the
+//! task sees, and who may connect.
+//!
+//! These settings are labels so that Docker's own CLI and stack files can set them.
 
 use std::collections::BTreeSet;
 

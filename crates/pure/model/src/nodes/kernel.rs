@@ -1,7 +1,7 @@
-//! Optional kernel features. Each has a fallback, and can be switched off to test the fallback on a new kernel.
+//! Optional kernel features. Each feature has a fallback, and can be switched off to test the fallback on a new kernel.
 //!
-//! A feature that is off is never tried. One that is on may still be missing: the code that uses it asks the kernel
-//! once, at start.
+//! A feature that is switched off is never tried. A feature that is switched on may still be missing from the kernel,
+//! so the code that uses the feature probes the kernel once, at start.
 
 use std::collections::BTreeSet;
 use std::fmt;

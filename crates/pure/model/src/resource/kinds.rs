@@ -1,4 +1,4 @@
-//! The table of all kinds of resources.
+//! The list of all kinds of *resources*, the objects that skep adds to Swarm's replicated state.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The leader's orders to measure a service's load, and the hosts' reports. Reports are never stored.
+//! The messages for measuring a service's load, for autoscaling and canaries. The leader tells the hosts what to
+//! measure, and the hosts report CPU, memory and requests. Reports are never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Settings of a task that Compose files have and Docker's services lack.
 //!
-//! Each has the meaning of the field of the same name in [`crate::containers::container::HostConfig`]; the default
-//! means "not set". Two more are elsewhere: [`crate::services::service::PortConfig::host_ip`] and
+//! Each setting has the meaning of the field of the same name in [`crate::containers::container::HostConfig`]. The
+//! default value means "not set". Two more such settings are in other types:
+//! [`crate::services::service::PortConfig::host_ip`] and
 //! [`crate::services::service::NetworkAttachmentConfig::address`].
 
 pub(crate) mod check;

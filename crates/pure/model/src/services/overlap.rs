@@ -1,5 +1,5 @@
-//! Decides whether a slot's new task may run at the same time as its old task, and gives the reason if not. Canaries,
-//! rebalancing and a deploy's default update order depend on this.
+//! Decides whether a new task may start while the task that it replaces still runs, and gives the reason if not.
+//! Canaries, rebalancing and a deploy's default update order depend on this.
 
 use crate::networking::network::HOST;
 use crate::services::service::{PublishMode, ServiceSpec};

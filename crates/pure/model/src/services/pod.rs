@@ -1,7 +1,7 @@
 //! Pods: tasks with several containers, probes or hooks (ADR 0040).
 //!
-//! The methods here answer for all containers of a task, whether it is a pod or not. Code that asks what a task
-//! mounts, pulls or may do must use them, and not [`TaskSpec::container`].
+//! The methods here cover all containers of a task, whether the task is a pod or not. Code that asks what a task
+//! mounts, pulls or may do must use these methods, because [`TaskSpec::container`] is only one of the containers.
 
 mod check;
 pub mod labels;

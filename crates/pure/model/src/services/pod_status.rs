@@ -1,4 +1,5 @@
-//! The part of a task's status that can go back and forth: the readiness and the restarts of a pod's containers.
+//! The readiness and the restarts of a pod's containers. A task's state only advances, but this part of the task's
+//! status can change back and forth.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,7 @@
-//! Finds from a task's spec the storage that the task writes to. It also reads the label that delays the failover of
-//! such a task.
+//! Finds the volumes and bind mounts that a task writes data to.
+//!
+//! Also reads the label `skep.failover-delay`, which says how long a task's node must be down before the task is
+//! replaced on another node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

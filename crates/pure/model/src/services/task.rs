@@ -1,8 +1,9 @@
 //! A task: one attempt to run one instance of a service on one node. Only its state changes; every change of the
 //! template makes a new task.
 //!
-//! The state is a Lamport clock (swarmkit `api/types.proto`): of two observations the higher one is right. Managers
-//! write `desired_state`; once a task is assigned, only its node's agent raises `status`.
+//! The state only advances, like a Lamport clock (swarmkit `api/types.proto`): if two reports of a task's state differ,
+//! the higher state is the right one. Managers write `desired_state`. Once a task is assigned, only the agent on its
+//! node advances `status`.
 
 mod spec;
 

@@ -1,5 +1,7 @@
-//! Phrases in a task's error that `skep explain` recognises. A task's status stores its error as text only, as
-//! in Docker, so the writer and the reader share these.
+//! The phrases in a task's error that `skep explain` recognises.
+//!
+//! A task's status stores the error only as text, as in Docker. So the code that writes an error and the code that
+//! reads it share these constants.
 
 pub const UNHEALTHY: &str = "dockerexec: unhealthy container";
 pub const OOM_KILLED: &str = "OOM killed";

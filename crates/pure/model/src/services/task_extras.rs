@@ -1,4 +1,5 @@
-//! The type of a task's settings that Docker's services lack. The rules about them are in `extras`.
+//! `Extras`, the struct with the settings of a task that Docker's services lack. The sibling module `extras` validates
+//! these settings and preserves them across updates.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! Assignments: everything the leader sends to one node. A node gets only what it needs, and secrets only for its own
 //! tasks and its proxy.
 //!
-//! `control::dispatch` builds the set from a View. The node's RPC sends it whole at first and as differences after
-//! that. The agent turns `tasks` into containers and the rest into a [`crate::worker::plan::HostPlan`].
+//! `control::dispatch` builds a node's assignments from the swarm's state. They are sent in full at first, and as
+//! differences after that. The node's agent turns the field `tasks` into containers, and the other fields into a
+//! [`crate::worker::plan::HostPlan`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

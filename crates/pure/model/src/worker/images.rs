@@ -1,7 +1,10 @@
-//! The leader's orders to fetch the images of stacks, and each host's report of the images that it has (ADR 0033). Both
-//! describe a state and not an event, so they may be sent any number of times.
+//! The messages in which the leader tells a host to fetch a stack's images, and in which the host reports the images
+//! that it has (ADR 0033).
 //!
-//! An image is named as in a container's spec, or by its id alone if it holds shipped files.
+//! Both kinds of messages describe a state and not an event, so they may be sent any number of times.
+//!
+//! The messages name an image in the same way as a container's spec does. A deploy can also pack files of the Compose
+//! project into an image, and such an image is named by its id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
-//! Hides a task's secrets in the text that skep quotes from its programs, such as the output of a health check.
+//! Hides a task's secrets in the program output that skep quotes, such as the output of a health check.
 //!
-//! It finds a secret as it is, its lines, and the passwords inside it. It does not find one that a program has encoded.
+//! The module hides a secret's whole value, each line of the value, and the passwords inside the value. It cannot
+//! recognise a secret that a program has encoded.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! The messages that request a container's sandbox, which is its network namespace, and that describe the result.
 //!
-//! The engine knows containers and no networks; `net` knows namespaces and no containers. The node passes these values
-//! between them.
+//! The container engine knows nothing about networks, and the crate `net` knows nothing about containers. So the daemon
+//! passes these messages between the two.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,7 +1,7 @@
-//! Detects slow services by the time that their tasks take to answer the leader's site checks.
+//! Detects slow services by the time that their tasks take to answer the leader's periodic test requests.
 //!
-//! A check always requests the same page. So, unlike visitors' requests, it is never slow because of a download or a
-//! long poll, and it also measures a site without visitors.
+//! A test always requests the same page. So downloads and long polls cannot distort the measurement, as they do with
+//! visitors' requests. The tests also measure a site that has no visitors.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Decides whether a rate of bad events, such as failed requests, is abnormal compared with its own past.
 //!
-//! A long time window detects a low rate, even on a quiet site. Each third of that window must be bad, so that a single
-//! incident raises no signal. A short window ends the signal soon after its cause has gone.
+//! The rate is measured over two time windows. The long window detects a small rise, even on a quiet site. The rate
+//! must be too high in each third of the long window, so that a single incident does not count as abnormal. The short
+//! window lets the rate count as normal again soon after the cause has gone.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! The table of all signals, which are the measurements that can be abnormal. For each subject, a deeper cause is
-//! listed before its symptoms. The manual has the same rows.
+//! The table of all signals, which are the measurements that can be abnormal.
+//!
+//! Each signal has a kind of subject, such as a service or a host. For each kind of subject, causes are listed before
+//! their symptoms. The manual has the same table.
 
 /// The subject of the signals that belong to no single host.
 pub const SWARM: &str = "swarm";

@@ -1,8 +1,8 @@
 //! Plans and judges the leader's tests of whether visitors can reach the swarm: the DNS records of domains, the proxy's
 //! ports, and the paths between hosts.
 //!
-//! A CDN, a balancer or a private name can make any of these tests fail while visitors are served. So a failed test is
-//! a signal only where something shows that it should pass, such as an earlier success.
+//! A CDN, a load balancer or a private domain name can make any of these tests fail although visitors are served. So a
+//! failed test counts as abnormal only if there is evidence that the test should pass, such as an earlier success.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Describes the parts of one stack, and how they connect.
+//! Describes one stack in detail: its services with their dependencies, routes and mounts, and its volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Adds to `skep explain` what the deploy of a service's stack means for it.
+//! Adds the state of a stack's deploy to `skep explain` for one service: the service waits for a dependency, has not
+//! been created yet, or has failed in the last deploy.
 
 use skep_control::stacks::Step;
 use skep_model::Timestamp;

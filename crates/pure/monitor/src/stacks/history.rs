@@ -1,4 +1,4 @@
-//! Describes the revisions of a stack, and their differences.
+//! Lists the revisions (saved versions) of a stack, and compares two revisions.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Describes the deploy of one revision, and decides the exit code of `skep deploy`. All of it follows from the View,
-//! so a client may ask any manager at any time.
+//! Describes the progress of a stack's deploy, and decides the exit code of `skep deploy`.
+//!
+//! Both are computed from the swarm's replicated state alone, so a client may ask any manager at any time.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Records the crashes of tasks in the timeline.
+//! Records the crashes of tasks in the swarm's event history (`skep timeline`).
 //!
 //! The first crash of a crash loop gets an entry with the task's last log lines. Later crashes are only counted, so
 //! that a loop of several days fits into the timeline.

@@ -1,4 +1,5 @@
-//! Turns changes of the state, lines of the audit log, builds and alerts into timeline entries.
+//! Writes the entries of the swarm's event history (`skep timeline`). Their sources are changes of the swarm's state,
+//! lines of the audit log, image builds and alerts.
 
 use skep_model::data::backup::{BackupRun, JobResult, SWARM_STATE, Work};
 use skep_model::data::volume::Volume;

@@ -1,4 +1,4 @@
-//! Describes the move of a volume.
+//! Describes for status output how the move of a volume to another node is progressing, or why the move has failed.
 
 use skep_model::data::volume::{ArrivalState, MoveCause, MoveFailure, Volume};
 use skep_model::monitoring::overview::{FailedMove, MoveRow};

@@ -1,4 +1,5 @@
-//! Describes the two copies of a replicated volume. The report of a node that is down counts for nothing.
+//! Describes the two copies of a replicated volume for status output. The last report of a node that is down is
+//! ignored.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Describes the standby of a volume, and its last automatic promotion.
+//! Describes the standby copy of a volume for status output, and the last automatic failover to a standby copy.
 
 use skep_model::Timestamp;
 use skep_model::data::volume::{Failover, Volume};

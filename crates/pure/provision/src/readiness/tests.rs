@@ -1,4 +1,4 @@
-//! Tests of what the setup concludes from its checks of ports and DNS.
+//! Tests of what `skep setup` tells the user after it has checked the hosts' web ports and DNS lookups.
 
 use std::net::Ipv4Addr;
 

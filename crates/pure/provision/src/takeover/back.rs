@@ -1,4 +1,5 @@
-//! Decides which volumes are copied back to dockerd when a takeover is undone.
+//! Decides which volumes are copied back to dockerd when a migration from Docker to skep is undone (`skep takeover
+//! --back`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

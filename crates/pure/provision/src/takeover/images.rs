@@ -1,5 +1,5 @@
-//! Chooses the images that a takeover copies from Docker to skep. It refuses the takeover if a container would be left
-//! without its image.
+//! Chooses the images that `skep takeover` copies when it migrates hosts from Docker to skep. It refuses the migration
+//! if a container would be left without its image.
 
 use serde_json::{Value, json};
 use skep_model::containers::reference::Reference;

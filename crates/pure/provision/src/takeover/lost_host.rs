@@ -1,5 +1,7 @@
-//! Lets a takeover continue without a host that has died during it. A service whose data is on that host gets a
-//! constraint that keeps it from starting empty elsewhere.
+//! Lets a migration from Docker Swarm (`skep takeover`) continue after one of the hosts has died.
+//!
+//! A service whose data is on the dead host gets a placement constraint, so that the service does not start on another
+//! host without its data.
 
 use std::collections::BTreeSet;
 

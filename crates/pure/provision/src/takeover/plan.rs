@@ -1,5 +1,7 @@
-//! Assembles the plan of a takeover. The sibling modules plan volumes, images and services, and this module plans the
-//! rest.
+//! Assembles the plan for migrating a Docker Swarm to skep (`skep takeover`).
+//!
+//! Sibling modules plan the volumes, images and services. This module plans the rest, such as the swarm's settings,
+//! networks, secrets and standalone containers.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Prepares each Docker service's spec for skep, and for a return to Docker. A spec is changed only where its data or
-//! its ports require that.
+//! Prepares the spec of each Docker service for the migration to skep (`skep takeover`), and for a possible return to
+//! Docker.
+//!
+//! A spec is changed only if the service would otherwise lose its data or its ports.
 
 use std::collections::BTreeSet;
 

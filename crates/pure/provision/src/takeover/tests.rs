@@ -1,4 +1,5 @@
-//! Tests of takeover plans for the kinds of swarms that the end-to-end tests do not build.
+//! Tests of the plans for migrating from Docker to skep (`skep takeover`). They cover the kinds of Docker installations
+//! that the end-to-end tests do not set up.
 
 use serde_json::{Value, json};
 

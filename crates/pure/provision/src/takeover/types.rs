@@ -1,5 +1,7 @@
-//! The data types of a takeover: the survey of the Docker Swarm, the plan, and the record of progress. A `Value` here
-//! is a JSON object of Docker's API.
+//! The data types of `skep takeover`, which migrates a Docker Swarm to skep: the description of the Docker Swarm
+//! (`Survey`), the migration's plan, and the record of its progress.
+//!
+//! A `Value` here is a JSON object of Docker's API.
 
 use std::collections::{BTreeMap, BTreeSet};
 

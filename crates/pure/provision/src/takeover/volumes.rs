@@ -1,7 +1,8 @@
-//! Chooses which copies of each volume a takeover keeps. Docker leaves a copy on every host where a task has ever run.
+//! Chooses which copies of each volume are kept when a Docker Swarm is migrated to skep (`skep takeover`).
 //!
-//! Only a running container proves that a copy is current. If no container runs, all copies go to skep, and the task
-//! waits until the user has chosen a copy.
+//! Docker leaves a copy of a volume on every host where a task has ever used the volume. Only a running container
+//! proves that a copy is current. If no running container uses the volume, all copies go to skep. A task that needs the
+//! volume then waits until the user has chosen a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

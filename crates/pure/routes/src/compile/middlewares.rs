@@ -1,4 +1,5 @@
-//! Resolves names of middlewares, and flattens chains.
+//! Looks up the Traefik middlewares that a router names. A `chain` middleware is replaced by the middlewares that it
+//! lists.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Compiles the routes of Kubernetes' objects, in Kubernetes' order of precedence.
+//! Compiles the routes of Kubernetes objects, such as Ingresses, into the proxy's routers. If several routes match a
+//! request, Kubernetes' rules of precedence decide which route wins.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

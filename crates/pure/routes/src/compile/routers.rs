@@ -1,4 +1,5 @@
-//! Compiles routers, and the redirections of entry points.
+//! Compiles Traefik's routers into the proxy's configuration. It also compiles the redirects that are set for a whole
+//! entry point (a listening port), such as from HTTP to HTTPS.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Tests of the compiler: dialects, reported problems, certificates and limits. An end-to-end test compares all other
-//! behaviour with Traefik.
+//! Tests of the compiler of proxy routes: label formats other than Traefik v3's, reported problems, certificates and
+//! limits. An end-to-end test compares all other behaviour with Traefik.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Tests of the options that most installations of Traefik have.
+//! Tests that the route compiler handles commonly used Traefik options, such as TLS on port 443, `defaultRule` and
+//! cipher suites.
 
 use skep_model::routing::proxy::RoutedService;
 use skep_model::services::service::ServiceSpec;

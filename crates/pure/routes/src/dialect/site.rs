@@ -1,5 +1,7 @@
-//! `Site`, the intermediate form of all dialects: one routing rule, served by HTTP, HTTPS or both. A site is then
-//! written out as Traefik's labels.
+//! `Site`, one routing rule that is served by HTTP, HTTPS or both.
+//!
+//! Routes in other formats than Traefik v3's, such as nginx-proxy's variables, are first parsed into sites. Each site
+//! is then written out as Traefik v3 labels.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 

@@ -1,4 +1,5 @@
-//! The circuit breaker: refuses requests while a service's recent responses meet a condition.
+//! The circuit breaker: refuses requests for a while when a service fails too often or answers too slowly. The user
+//! configures the thresholds.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,5 +1,7 @@
-//! Applies changes to resources, which are skep's own kinds of objects. It also converts the storage forms of state
-//! format 1 into resources.
+//! Applies changes to resources, which are the kinds of objects that skep adds to Docker's.
+//!
+//! Version 1 of the state's format stored resources as hidden secrets and as labels of the swarm. This module also
+//! converts those secrets and labels into resources.
 
 use std::sync::Arc;
 

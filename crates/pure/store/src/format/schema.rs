@@ -1,8 +1,9 @@
 //! Discovers the serde schema of a type, with the names and shapes of all its fields and variants, by deserializing
 //! generated values.
 //!
-//! Each run generates one value. An enum keeps the same variant until nothing new is found below it, and then moves to
-//! its next variant. After the last variant it may take any. The runs end when they find nothing new.
+//! Each run generates one value. For an enum, the runs choose the same variant until they find nothing new inside that
+//! variant, and then choose the next variant. After the last variant, a run may choose any variant. The search ends
+//! when several runs in a row have found nothing new.
 
 use std::collections::{BTreeMap, BTreeSet};
 

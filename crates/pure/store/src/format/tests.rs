@@ -1,5 +1,5 @@
-//! Tests of state formats: every stored field names its format, and nothing new is written before every host can read
-//! it.
+//! Tests of the versioning of the stored state. Every stored field must declare the format version that introduced it,
+//! and no new field may be written before every host can read it.
 
 use std::collections::BTreeMap;
 

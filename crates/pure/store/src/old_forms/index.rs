@@ -1,7 +1,8 @@
-//! Derives resources from their old forms in state format 1.
+//! Reads resources (the kinds of objects that skep adds to Docker's) out of the hidden secrets and swarm labels in
+//! which version 1 of the state's format stores them.
 //!
-//! The result depends only on the stored objects and not on their order, so a manager that starts from a snapshot gets
-//! the same result as a manager that followed the log.
+//! The result depends only on the stored objects and not on their order. So a manager that starts from a snapshot gets
+//! the same result as a manager that has applied the whole Raft log.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Rewrites the changes to resources in a batch into the forms of state format 1, so that older managers can apply the
-//! batch.
+//! Rewrites a batch of changes so that managers of an older release can apply it.
+//!
+//! These managers know only version 1 of the state's format, which has no table of resources (the kinds of objects that
+//! skep adds to Docker's). So each change to a resource becomes a change to hidden secrets or to the swarm's labels.
 
 use skep_model::nodes::cluster::ClusterSpec;
 use skep_model::resource::{Kind, Resource, ResourceKey};

@@ -1,4 +1,5 @@
-//! Tests of compatibility with state format 1. The test data is spelt out exactly as the released versions write it.
+//! Tests of compatibility with version 1 of the stored state's format. The test data is spelt out exactly as skep's
+//! published releases write it.
 
 use proptest::prelude::*;
 use skep_model::admin::access::{Account, EndedSession, Role, SessionKey, Token};

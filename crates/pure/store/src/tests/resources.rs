@@ -1,4 +1,5 @@
-//! Tests of the owners of resources, and of the rules that begin with state format 2.
+//! Tests that a resource (an object of a kind that skep adds to Docker's) is removed with the object that owns it. Also
+//! tests the rules that apply from version 2 of the state's format on.
 
 use skep_model::admin::access::EndedSession;
 use skep_model::resource::{Owner, Resource, ResourceKey};

@@ -1,4 +1,5 @@
-//! Sorts the files in a writable bind mount into data and shipped files.
+//! Sorts the files in a writable bind mount into two groups: the application's data, and *shipped files*, such as code
+//! and configuration.
 //!
 //! Every deploy sends the shipped files, but data is imported only once, and then belongs to the swarm. All paths here
 //! are absolute.

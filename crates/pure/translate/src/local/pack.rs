@@ -1,4 +1,4 @@
-//! Reads the shipped files of one mounted path into an archive, with their owners.
+//! Packs the files that a deploy sends for one bind mount into an archive, which records each file's owner.
 
 use skep_compose::{FileError, Kind, Node, path};
 use skep_model::containers::shipped::{Entry, FileRules, FileTree, MAX_TREE_BYTES};

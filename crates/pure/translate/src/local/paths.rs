@@ -1,5 +1,5 @@
-//! Finds the project's paths that services mount. For each writable path it chooses a volume, and a subpath in that
-//! volume.
+//! Finds the files and folders of a Compose project that services bind-mount. A writable one is stored in a volume, so
+//! this module chooses that volume and a subpath in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Describes the files in each writable folder of the project, so that the deploy can compare them with the files in
-//! the folder's volume.
+//! Describes the files in each folder of a Compose project that is bind-mounted writable. Such a folder becomes a
+//! volume, and a deploy compares the described files with the files in that volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
-//! Tests of bundles, which carry a project's files to a manager: their content, their limits, that no other file is
-//! read, and editing a revision.
+//! Tests of bundles, which carry a Compose project's files from a client to a manager.
+//!
+//! They check a bundle's content and limits, and that the manager reads no file outside the bundle. They also cover
+//! editing the saved files of an earlier deploy.
 
 use std::collections::BTreeMap;
 

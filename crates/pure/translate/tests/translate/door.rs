@@ -1,5 +1,5 @@
-//! A test helper that asks admission whether a new swarm would accept a translated stack. The example `corpus` uses it,
-//! too.
+//! A test helper that checks whether an empty swarm would accept a stack that was translated from Compose. It runs the
+//! managers' real admission checks. The example `corpus` uses the helper, too.
 
 use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, admit};
 use skep_model::deploys::stack::request::{ArchiveRequest, StackRequest};

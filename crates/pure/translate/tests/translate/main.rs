@@ -1,4 +1,4 @@
-//! Tests of the translation, through the crate's public functions.
+//! Tests of translating Compose projects into swarm stacks, through the crate's public functions.
 #![allow(clippy::unwrap_used)]
 
 mod builds;

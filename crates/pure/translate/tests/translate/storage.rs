@@ -1,5 +1,5 @@
-//! Tests of translating mounts: shipped files, volumes that are filled from the project, and keeping tasks on the node
-//! with their data.
+//! Tests of translating Compose mounts: read-only project files that a deploy sends to the nodes, writable project
+//! folders that become volumes, and keeping tasks on the node with their data.
 
 use skep_compose::Kind;
 use skep_model::containers::shipped::{Entry, FileTree};

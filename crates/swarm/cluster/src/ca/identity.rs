@@ -1,4 +1,4 @@
-//! The identity in a node's certificate.
+//! Reads a node's identity from its certificate: the node's id, its role, and the id of its swarm.
 
 use sha2::{Digest, Sha256};
 use skep_model::nodes::node::Role;

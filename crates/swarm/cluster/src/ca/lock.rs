@@ -1,9 +1,11 @@
 //! Autolock: a manager's keys on disk are useless without the swarm's unlock key, which is never on disk unencrypted.
 //!
-//! The keys (the node's TLS key and the log's key) are sealed with a random lock secret. `swarm-lock.json` has that
-//! secret, sealed with the unlock key. A new unlock key therefore rewrites only this small file, atomically. A crash at
-//! any point leaves keys that can be opened, for two reasons: the lock file is written before the first key is sealed
-//! and removed after the last one is unsealed, and each key says itself whether it is sealed.
+//! The node's TLS key and the key of the Raft log are encrypted with a random secret. `swarm-lock.json` holds that
+//! secret, encrypted with the unlock key. A new unlock key therefore rewrites only this small file, atomically.
+//!
+//! The keys stay readable after a crash at any point, for two reasons. First, `swarm-lock.json` is written before the
+//! first key is encrypted, and removed after the last key is decrypted. Second, each stored key says whether it is
+//! encrypted.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

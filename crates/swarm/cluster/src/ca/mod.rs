@@ -1,5 +1,5 @@
-//! Certificate authority: the root that signs every member's certificate, the join tokens, and a member's certificate
-//! files.
+//! The swarm's certificate authority (CA): the root CA that signs every node's certificate, the join tokens, and a
+//! node's certificate files.
 //!
 //! A certificate has the node's id in CN, its role in OU and the cluster's id in O, as in swarmkit. This module must
 //! not know about sockets.

@@ -1,4 +1,4 @@
-//! The swarm's root key, and the signing of node certificates with it.
+//! The key of the swarm's root CA, and the signing of node certificates with that key.
 
 use std::time::Duration;
 

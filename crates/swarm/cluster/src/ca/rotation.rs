@@ -1,8 +1,9 @@
 //! Rotation of the root certificate (`docker swarm ca --rotate`).
 //!
-//! The old root cross-signs the new one, which signs all certificates from then on. Nodes still trust the old root, and
-//! accept new certificates through the cross-signed one. When every node has a new certificate, the new root replaces
-//! the old one, and nodes are told to trust it instead. The rules are swarmkit's (`manager/controlapi/ca_rotation.go`).
+//! The old root CA cross-signs the new root CA, and the new CA signs all node certificates from then on. Nodes still
+//! trust the old CA, and accept the new node certificates through the cross-signed certificate. When every node has a
+//! new certificate, the new CA replaces the old CA, and nodes are told to trust the new CA. The rules are swarmkit's
+//! (`manager/controlapi/ca_rotation.go`).
 
 use std::time::Duration;
 

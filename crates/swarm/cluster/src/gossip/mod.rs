@@ -1,9 +1,12 @@
 //! The gossip protocol, by which nodes tell each other which nodes they can reach. It is SWIM over UDP, encrypted with
 //! a key that only the swarm's members have.
 //!
-//! It gives the leader a second opinion on who is alive, and nothing else: members, their addresses and their tasks are
-//! in the log. `control::dispatch::Liveness` decides what follows from the opinion (ADR 0009). Where gossip cannot run
-//! (no key yet, port taken or blocked), it has no opinion, and the leader relies on sessions alone.
+//! The leader judges which nodes are alive mainly by the heartbeats on each node's session with the leader. Gossip only
+//! adds a second opinion, which `control::dispatch::Liveness` weighs (ADR 0009). The list of nodes, their addresses and
+//! their tasks come from the Raft log, never from gossip.
+//!
+//! Gossip cannot run before a node has the key, or while its port is taken or blocked. The leader then relies on the
+//! heartbeats alone.
 
 mod port_probe;
 mod seal;

@@ -1,8 +1,9 @@
 //! Encryption of datagrams between members, with protection against replays.
 //!
-//! Format: `version || key number || nonce || ciphertext || tag`, AES-256-GCM-SIV with random nonces. If a nonce
-//! repeats, it only reveals that two datagrams are equal. The plain text begins with a random number of the sending
-//! process and a counter, which expose a replayed datagram.
+//! The format is `version || key number || nonce || ciphertext || tag`, with AES-256-GCM-SIV and random nonces. A
+//! repeated nonce reveals only whether two datagrams are equal. The plain text begins with a random number that
+//! identifies the sending process, and with a counter. The receiver uses these two numbers to detect a replayed
+//! datagram.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

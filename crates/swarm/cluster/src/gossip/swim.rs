@@ -1,10 +1,11 @@
 //! The SWIM failure detector. It wraps the crate foca, and adds timers and the encoding of messages.
 //!
-//! It is tuned to suspect early, not to be certain: the leader learns of a suspicion at once and has other evidence. A
-//! healthy member refutes a suspicion within a period.
+//! The detector is tuned to suspect a node early, at the price of false alarms. The leader learns of a suspicion at
+//! once, and has other evidence as well. A healthy node refutes a suspicion within one probe period.
 //!
-//! While all is well, members probe one another rarely. A leader that misses a node does not wait for its turn: it
-//! probes the node at once, directly and through other members, with the protocol's own messages.
+//! While all is well, nodes probe one another rarely. When a node's heartbeats stop, the leader does not wait for the
+//! next regular probe. The leader probes the node at once, directly and through other nodes, with ordinary SWIM
+//! messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;

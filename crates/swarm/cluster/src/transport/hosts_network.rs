@@ -1,5 +1,5 @@
-//! Opens sockets on the hosts' network, a hidden overlay that carries cluster traffic when `network.anywhere` is on
-//! (ADR 0039).
+//! Opens sockets on the *hosts' network*: a hidden overlay network that carries the swarm's own traffic when the
+//! setting `network.anywhere` connects hosts behind NAT (ADR 0039).
 //!
 //! That network has its own namespace. So its addresses cannot collide with the host's, no firewall is in the way, and
 //! peers reach nothing there but port 7946.

@@ -1,9 +1,11 @@
 //! TCP settings for lossy links between members.
 //!
-//! Members send small messages often, and a peer that hears nothing for most of a second draws conclusions. By default,
-//! the kernel waits 200 ms before it resends a lost packet, and doubles the wait each time: three losses in a row are
-//! 1.4 s of silence. With these settings it waits [`RESEND_AFTER`], a tenth of what heartbeats tolerate, and does not
-//! double the wait on such a thin stream.
+//! Nodes send small messages often, and a node that hears nothing for most of a second suspects that its peer has
+//! failed. By default, the kernel waits 200 ms before it resends a lost packet, and doubles the wait each time. So
+//! three losses in a row cause 1.4 s of silence.
+//!
+//! With these settings the kernel waits only [`RESEND_AFTER`], which is a tenth of the silence that a peer tolerates.
+//! The kernel also does not double the wait on a connection with few packets in flight.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! TLS configurations from a member's certificate, which can be replaced while connections are open.
+//! Builds the TLS client and server configurations from a node's certificate. The certificate can be replaced while
+//! connections are open, and new connections then use the new certificate.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! The Raft log on disk: entries, vote, and the committed and purged positions, in one redb file with every record
-//! sealed.
+//! The Raft log on disk: the entries, the vote, and the committed and purged positions. They are in one redb file, in
+//! which every record is encrypted.
 //!
-//! This module decides what is durable and when. One thread ([`writer`]) does all writes and puts everything that waits
-//! into one commit. Reads use a short cache of the newest entries, and otherwise the file ([`disk`]).
+//! This module decides what is durable and when. One thread ([`writer`]) does all writes, and combines all pending
+//! writes into one commit. Reads use a small cache of the newest entries, and otherwise the file ([`disk`]).
 
 mod cache;
 mod disk;

@@ -1,4 +1,5 @@
-//! State that the log's handles and its writer thread share.
+//! The state that the Raft log's writer thread shares with the rest of the log's code, such as the open file and the
+//! cache of entries.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};

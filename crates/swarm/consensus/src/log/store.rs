@@ -1,4 +1,5 @@
-//! Log storage for openraft: answers from memory, and leaves durability to the writer thread.
+//! Implements openraft's interface for storing the Raft log. Recent entries are read from a cache in memory, and all
+//! writes are queued for a thread that flushes them to disk.
 
 use std::fmt::Debug;
 use std::io;

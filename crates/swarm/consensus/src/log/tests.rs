@@ -1,4 +1,5 @@
-//! openraft's own test suite for log storage, and tests of our own rules.
+//! Tests of the Raft log's storage: openraft's own test suite, and a test that an entry is never recorded as committed
+//! before the entry itself is on this disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
-//! Writer thread of the log. It puts everything that waits into one commit, so that a hundred simultaneous proposals
-//! cost one flush to disk.
+//! The thread that writes the Raft log to disk. It puts all queued writes into one database transaction, so that a
+//! hundred simultaneous proposals cost one flush to disk.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The real [`Executor`]: runs tasks as containers of this host's engine, and configures their networks through `net`.
+//! The real [`Executor`], through which the agent acts on its host. It runs tasks as containers of this host's engine,
+//! and configures their networks through the crate `net`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,5 +1,7 @@
-//! `Executor`, the trait through which the agent acts on its host. One implementation uses this host's engine and
-//! `net`. The other is for tests, and completes every action at once.
+//! `Executor`, the trait through which a node's agent acts on its host.
+//!
+//! One implementation uses this host's container engine and the networking crate `net`. The other is for tests, and
+//! completes every action at once.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! Measures the load of the services that the leader asks about, for autoscaling.
 //!
-//! It also forwards the proxy's requests to wake a service that is scaled to zero. While nothing is measured, it has no
-//! timer and no socket.
+//! This module also forwards the proxy's requests to wake a service that is scaled to zero. While no service is
+//! measured, the module has no timer running and no socket open.
 
 use std::future::pending;
 use std::sync::Arc;

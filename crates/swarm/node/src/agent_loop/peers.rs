@@ -1,4 +1,4 @@
-//! Probes the other nodes' hosts, for a worker that must know whether it is cut off.
+//! Probes whether other hosts of the swarm answer, so that a worker can tell whether it is cut off from the network.
 
 use std::net::Ipv4Addr;
 

@@ -1,9 +1,11 @@
-//! A write-ahead journal of the assignments from which this host's networks were last configured.
+//! A write-ahead journal of the assignments from which this host's networks were last configured. Assignments are the
+//! tasks and networks that the leader sends to a node.
 //!
-//! The assignments saved on disk are up to two seconds older than the kernel's state, and much older if the disk is
-//! full. A restarted daemon that applied them would remove the networks of running containers, and send traffic to
-//! ended tasks. So the daemon applies the journal's assignments instead. The journal is in the exec root, so a reboot
-//! clears it together with the kernel's state.
+//! The node also saves its assignments in the data root, but that copy lags behind the kernel's state by up to two
+//! seconds, and by much more if the disk is full. Applying that old copy after a restart of the daemon could remove the
+//! networks of running containers, and send traffic to ended tasks. So a restarted daemon applies the assignments in
+//! this journal instead. The journal is in the exec root, so a reboot clears the journal together with the kernel's
+//! state.
 //!
 //! The file is a sequence of MessagePack [`Entry`] values. All functions block.
 

@@ -1,5 +1,7 @@
-//! Applies the assignments to this host's data plane and proxy, and saves them to disk. Changes that arrive while a
-//! plan is being applied are applied together next.
+//! Configures this host's networks and reverse proxy from the assignments that the leader sends, and saves the
+//! assignments to disk.
+//!
+//! Changes that arrive while a configuration is being applied are collected, and then applied together.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Supplies a Kubernetes pod with its images, variables and files, always from the newest assignments.
+//! Supplies a Kubernetes pod on this host with its images, environment variables and files. It always uses the newest
+//! values that the leader has sent to this node.
 
 use std::fs::{self, FileType};
 use std::io;

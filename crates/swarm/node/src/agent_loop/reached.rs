@@ -1,8 +1,8 @@
-//! Reverse connections, by which a manager reaches the API of this host's containers. This node opens them, because
-//! nobody can connect to a worker.
+//! Opens reverse connections from this node to a manager, over which the manager calls the API for this host's
+//! containers. The node must open them, because a manager cannot connect to a worker.
 //!
-//! Such a connection outlives the session on which it was requested. If this node can call the requesting manager
-//! directly, the connection also survives a change of leader.
+//! The request for a connection arrives on the node's session with the leader, but the connection outlives that
+//! session. If this node can dial the requesting manager directly, the connection also survives a change of leader.
 
 use std::sync::Arc;
 use std::time::Duration;

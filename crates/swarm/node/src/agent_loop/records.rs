@@ -1,4 +1,5 @@
-//! Converts the engine's records of containers to the facts that `agent` decides on.
+//! Extracts from the engine's record of a container what the crate `agent` needs for its decisions about a task, such
+//! as the container's health, exit status and addresses.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

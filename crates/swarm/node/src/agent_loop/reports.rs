@@ -1,4 +1,5 @@
-//! Status reports, shared between the worker loop that writes them and the session that sends them.
+//! Holds the status reports of this host's tasks until they are sent to the leader. The loop that runs the tasks adds
+//! the reports, and the node's session with the leader sends them.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -1,5 +1,5 @@
-//! Finds the archives with the project files that a deploy has shipped for a task. An archive is in an assigned config,
-//! or in an image on this host.
+//! Finds the archives with the files of a Compose project that a task mounts, such as `./conf`. A deploy stores each
+//! archive either in a swarm config or in an image.
 
 use skep_engine::container::ShippedFiles;
 use skep_image::ImageStore;

@@ -1,8 +1,11 @@
-//! Checks a container's volumes before it starts. A task must not start on a copy that is not the volume's current
-//! data, and no new writer may start while a volume is sealed, as during the last copy round of a move.
+//! Makes two checks of a task's volumes before the task's container starts.
 //!
-//! Both checks read the newest assignments themselves, from a leader or from the disk, so they do not depend on another
-//! loop having seen these assignments.
+//! First, this host's copy of each volume must be the volume's current data. Second, a container that writes to a
+//! volume must not start while the leader has *sealed* the volume against writes. The leader does so, for example,
+//! while the last changes of a moving volume are copied to another node.
+//!
+//! Both checks read the leader's newest assignments directly, as received or as saved on disk. So the checks do not
+//! depend on another loop having processed these assignments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Worker loop: owns the state machines of all tasks, steps them and carries out their effects.
+//! The loop that runs this host's tasks. It feeds events to each task's state machine, and starts the actions that the
+//! state machine asks for, such as creating a container.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,4 +1,5 @@
-//! Keeps a TLS connection (a line) open to every manager, so that the tunnel has a fallback path when UDP fails.
+//! Keeps a TLS connection open from this host to every manager. The tunnel that connects hosts behind NAT
+//! (`network.anywhere`) falls back to these connections when UDP fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A *line*: a TLS connection between a host and a manager. It carries the tunnel's encrypted datagrams in both
-//! directions where UDP is blocked.
+//! A *line*: a TLS connection between a host and a manager. Where UDP is blocked, a line carries the encrypted
+//! datagrams of the tunnel that connects hosts behind NAT (`network.anywhere`).
 
 use std::io;
 use std::net::Ipv4Addr;

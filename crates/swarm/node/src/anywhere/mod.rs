@@ -1,7 +1,8 @@
 //! The daemon's part of the setting `network.anywhere`, which lets hosts behind NAT join a swarm (ADR 0039).
 //!
-//! It serves port 7946 on the hidden overlay between hosts, and keeps the TLS connections that carry the tunnel's
-//! datagrams where UDP is blocked. Nothing here runs while the setting is off.
+//! With this setting, the hosts talk over a hidden overlay network, which runs through an encrypted UDP tunnel. This
+//! module serves port 7946 on that network. It also keeps TLS connections open that carry the tunnel's datagrams where
+//! UDP is blocked. Nothing here runs while the setting is off.
 
 mod dial;
 mod line;

@@ -1,5 +1,7 @@
-//! Accepts, on a manager, the TLS connections (lines) that carry the tunnel's datagrams. A node has at most one such
-//! connection, and only while it is a member.
+//! Accepts, on a manager, the TLS connections that replace UDP for the tunnel between hosts behind NAT
+//! (`network.anywhere`).
+//!
+//! A node has at most one such connection to this manager, and only while the node is a member of the swarm.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,6 @@
-//! Runs a task's commands before and after a backup. Each command runs only once per backup run, even if the run
-//! includes several volumes of the task.
+//! Runs the commands that the user has configured to run in a task's container before and after a backup.
+//!
+//! Each command runs only once per backup, even if the backup includes several volumes of the task.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,8 @@
-//! The loop that carries out the leader's backup and restore orders on this host. It takes the steps that
-//! `agent::backups` decides on, and publishes the states of the jobs.
+//! The loop that runs backup and restore jobs on this host when the leader tells it to. It takes the steps that
+//! `agent::backups` decides on, and reports the state of each job.
 //!
-//! Containers stay frozen while the leader waits for a job's state, so the loop must never block on work. Each job and
-//! each freeze runs in its own async task.
+//! A backup may freeze the containers that write to a volume. They stay frozen while the leader waits for a job's
+//! state, so the loop must never block. Each job and each freeze therefore runs in its own tokio task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

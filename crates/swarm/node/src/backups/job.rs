@@ -1,5 +1,7 @@
-//! Runs one backup job on this host. The jobs that write to the backup target are implemented here, with their checks
-//! and their child processes.
+//! Runs one backup or restore job on this host.
+//!
+//! This file also implements the jobs that write to the backup storage: saving a volume, saving the swarm's state, and
+//! removing expired backups.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

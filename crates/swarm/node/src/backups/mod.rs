@@ -1,5 +1,5 @@
 //! This host's side of backups and restores (ADR 0030). `agent::backups` decides the steps, child processes move the
-//! data, and the engine freezes the writers.
+//! data, and the engine freezes the containers that write to the volumes.
 //!
 //! ```text
 //! assignments --orders--> follower --steps--> job --> child process --> target

@@ -1,9 +1,9 @@
-//! Runs the child processes of one backup job. It waits for a turn, because only a few jobs may run at once, passes
-//! events and signals on, and retries if the repository is locked.
+//! Runs the child processes of one backup job. It waits for a free slot, because only a few jobs may run at once. It
+//! also relays events and signals, and retries if the backup repository is locked.
 //!
-//! A backup that freezes its containers gives its turn up while it waits for the run's other jobs, and needs no turn
-//! during the freeze. So no job waits for a turn that a waiting job holds, and no container stays frozen because of a
-//! queue.
+//! Some jobs freeze containers, and must first wait until the other jobs of the same backup are ready. Such a job
+//! releases its slot while it waits, so that the other jobs can get a slot. The job also needs no slot during the
+//! freeze, so that containers never stay frozen while their job is queued.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! One clean-up: removes the build cache and then images, until the disk has enough room. Logs each removal.
+//! Frees disk space on this host: removes the build cache and then unneeded images, until the disk has enough room.
+//! Each removal is logged.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
-//! Two confirmations that only the leader can give: a log index that covers every acknowledged write, and that all
-//! hosts route traffic by the state at such an index.
+//! Two queries that only the leader can answer.
+//!
+//! The first returns an index of the Raft log that includes every acknowledged write. The second waits until the load
+//! balancers and the proxy of every connected host have applied the state at such an index.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Connects the dashboard to the proxy: the socket for forwarded requests, the dashboard's URL, and the authority for
-//! its certificates.
+//! Connects the dashboard to the built-in reverse proxy. It provides the socket to which the proxy forwards requests,
+//! the dashboard's URL, and the CA that signs the dashboard's TLS certificates.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! `skep doctor`: selects the hosts and their probes, and diagnoses the results.
+//! The manager's part of `skep doctor`: decides which checks each host of the swarm should run, and turns the hosts'
+//! results into a diagnosis.
 
 use skep_cluster::{NodeError, Result};
 use skep_control::doctor::{self, ProbedHost};

@@ -1,4 +1,5 @@
-//! Reads the join tokens with a limited life or number of uses. Docker's two tokens are part of the swarm's object.
+//! Lists the join tokens that expire or have a limited number of uses. Docker's two usual tokens, for workers and for
+//! managers, are not listed here, because they are part of `GET /swarm`.
 
 use skep_cluster::Result;
 use skep_model::nodes::cluster::LimitedToken;

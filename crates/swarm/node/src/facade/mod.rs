@@ -1,5 +1,5 @@
-//! Public API of the node, for `server`: operations on swarm, nodes, services, tasks, networks, secrets and configs,
-//! logs and events.
+//! This crate's public API, which the HTTP API in the crate `server` calls: operations on the swarm, nodes, services,
+//! tasks, networks, secrets, configs, logs and events.
 //!
 //! There is one file for reading each kind of object. Every user's write goes through [`Node::write`], which returns
 //! when the write is committed and applied on this manager, so that the next read of [`Node::view`] has it.

@@ -1,7 +1,8 @@
 //! Reads secrets and configs. The caller must never show a secret's data.
 //!
-//! The version in use has the plain name here, and every other one its numbered name. Docker's clients find the id of
-//! a secret by comparing names.
+//! A secret or config can have several versions. This module lists the version in use under the name that the user
+//! chose, and every other version under a name with its version number. The reason is that Docker's clients find a
+//! secret's id by comparing names.
 
 use std::sync::Arc;
 

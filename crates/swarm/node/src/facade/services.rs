@@ -1,4 +1,4 @@
-//! Reads and explains services.
+//! Looks up services, and explains why a service is not in its desired state (`skep explain`).
 
 use std::collections::BTreeMap;
 

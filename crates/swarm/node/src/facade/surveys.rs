@@ -1,5 +1,5 @@
-//! Asks the node that holds a volume which files tasks have written there. A deploy needs the answer before it changes
-//! the volume's files or its use.
+//! Asks the node that holds a volume which files the tasks have written to that volume. A deploy needs the answer
+//! before it changes the volume's files, or changes how the volume is used.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The node's part in the site checks: sends the leader's test requests, and answers its questions about this host.
+//! The node's part in site checks, in which the leader tests services by requesting their pages as a visitor would. The
+//! node sends these requests, and answers the leader's questions about this host.
 
 use std::net::Ipv4Addr;
 

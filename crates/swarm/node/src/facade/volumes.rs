@@ -1,4 +1,5 @@
-//! Reads the state that says which node holds each volume. The read fails while hosts are too old to record this.
+//! Reads which node holds each volume's data. The read fails while some hosts run a release of skep that is too old to
+//! record where volumes are.
 
 use skep_cluster::Result;
 use skep_store::View;

@@ -1,8 +1,9 @@
-//! Recovery from a permanent loss of quorum: a manager continues alone, as a swarm of one with the state it has (`swarm
-//! init --force-new-cluster`).
+//! Recovery from a permanent loss of quorum (`docker swarm init --force-new-cluster`): this manager continues as the
+//! swarm's only manager, with the state that it has.
 //!
-//! The steps are: save the intention in `state.json` ([`SavedState::alone_from`]), rewrite the log, update the
-//! replicated state. After a crash in between, the next start completes them.
+//! There are three steps. The manager notes in `state.json` that a recovery has begun ([`SavedState::alone_from`]). It
+//! rewrites the Raft log to make itself the only member. Then it records in the replicated state that it is the only
+//! manager. After a crash in between, the next start of the daemon completes the steps.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

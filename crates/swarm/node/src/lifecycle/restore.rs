@@ -1,8 +1,9 @@
 //! `skep backup state import`: restores a backup of a swarm's state as a swarm of one manager.
 //!
-//! The restored state is built in `swarm.restoring` and replaces `swarm/` by a rename. The previous state stays in
-//! `swarm.replaced` until the restored manager leads, and comes back if it does not. After a crash in between, the next
-//! start of the daemon completes one or the other.
+//! The restored state is built in the folder `swarm.restoring`, which is then renamed to `swarm/`. The previous state
+//! is kept in `swarm.replaced` until the restored manager has become the leader. If the manager fails to become the
+//! leader, the previous state is put back. After a crash in between, the next start of the daemon either finishes or
+//! undoes the restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

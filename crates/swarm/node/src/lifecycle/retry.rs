@@ -1,5 +1,5 @@
-//! Retries after a host could not resume its swarm at the start of the daemon, because its disk was full or its listen
-//! address did not exist yet.
+//! Keeps trying to rejoin this host's swarm if that failed when the daemon started, for example because the disk was
+//! full or the listen address did not exist yet.
 
 use std::sync::Weak;
 use std::time::Duration;

@@ -1,18 +1,19 @@
-//! Access rules of cluster RPC.
+//! Decides who may make each RPC call between the swarm's hosts.
 //!
-//! A certificate proves an identity; the replicated state says what that identity may do now. Every call except the two
-//! of `Ca` is checked here:
+//! A certificate proves the caller's identity, and the replicated state says what that identity may do now. The table
+//! has a column for each gRPC service. This module checks every call except those of `Ca`, the service that issues
+//! certificates.
 //!
 //! | caller | `Ca` | `Dispatcher` | `Control` | `Raft` |
 //! |---|---|---|---|---|
-//! | no certificate | a token decides | no | no | no |
-//! | worker | renews its own | yes, of itself | no | no |
-//! | manager | renews its own | yes, of itself | yes | yes |
-//! | expired or not begun, of a living node | renews its own | no | no | no |
-//! | removed, demoted, another swarm's | no | no | no | no |
+//! | no certificate | with a join token | no | no | no |
+//! | worker | renews its certificate | yes, for itself | no | no |
+//! | manager | renews its certificate | yes, for itself | yes | yes |
+//! | member whose certificate is expired or not yet valid | renews its certificate | no | no | no |
+//! | removed, demoted, or from another swarm | no | no | no | no |
 //!
-//! Only `Raft` calls reach managers that may lag behind. Such a manager accepts nodes that it does not know yet, and
-//! refuses those that it knows to be removed or demoted.
+//! Only `Raft` calls reach managers whose copy of the state may lag behind. Such a manager accepts nodes that it does
+//! not know yet, and refuses those that it knows to be removed or demoted.
 
 use std::sync::Arc;
 

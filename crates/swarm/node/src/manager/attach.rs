@@ -1,5 +1,5 @@
-//! The leader's side of attaching plain containers (`docker run --network`) to swarm networks. The node gets its answer
-//! when the change is committed.
+//! The leader's side of attaching standalone containers (`docker run --network`) to swarm networks. The requesting node
+//! gets its answer when the attachment is committed to the Raft log.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

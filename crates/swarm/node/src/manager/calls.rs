@@ -1,8 +1,8 @@
-//! Accepts a node's reverse connection on a manager that is not the leader, when a client of this manager needs that
-//! node.
+//! Lets a manager that is not the leader reach another node on behalf of an API client. The manager cannot dial that
+//! node, so the node dials the manager, and this module accepts the connection.
 //!
-//! The leader only forwards the request. The node then calls this manager directly, so that the connection survives a
-//! change of leader.
+//! The leader only tells the node to dial. The connection does not pass through the leader, so it survives a change of
+//! leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};

@@ -1,7 +1,7 @@
-//! Dispatcher: carries the messages of [`skep_control::dispatch::Sessions`], which decides who is alive and what each
-//! node receives.
+//! The leader's dispatcher: sends and receives the messages on every node's session.
+//! [`skep_control::dispatch::Sessions`] decides which nodes are alive and what each node receives.
 //!
-//! One task owns all sessions and lives as long as the leadership.
+//! One tokio task owns all sessions, and runs for as long as this manager is the leader.
 
 mod confirm;
 mod pending;

@@ -1,5 +1,5 @@
-//! Tracks the newest state format that each host can read. Managers report their format when they are pinged, and nodes
-//! when they open a session.
+//! Tracks the newest version of the state's format that each host can read, for rolling upgrades. Managers report their
+//! version when they are pinged, and nodes when they connect to the leader.
 
 use std::sync::{Mutex, MutexGuard};
 

@@ -1,7 +1,8 @@
-//! `Leader`, the value that owns all of the leader's tasks and timers. It is created when this manager is elected, and
-//! dropped when the manager no longer leads.
+//! `Leader`, the value that owns all of the leader's tokio tasks and timers. It is created when this manager is
+//! elected, and dropped when the manager no longer leads.
 //!
-//! The loops of higher crates start and stop with it through [`Loops`](crate::loops::Loops).
+//! Crates that depend on this crate add their own loops through [`Loops`](crate::loops::Loops). Those loops start and
+//! stop together with the `Leader`.
 
 use std::sync::Arc;
 use std::time::Duration;

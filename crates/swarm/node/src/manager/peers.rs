@@ -1,9 +1,9 @@
-//! Connections to the other managers, and whether they answer. There is one connection for each, made when first
-//! needed; consensus uses it as well.
+//! Connections to the other managers, and whether each manager answers. There is one connection per manager, which is
+//! opened when first needed and also carries the Raft messages.
 //!
-//! Every manager pings the others periodically, so that each can report who is reached even when nobody leads. It pings
-//! at once if there is a reason: a manager did not answer, a node is down, or the leader changed. Managers that answer
-//! this leader's heartbeats are not pinged.
+//! Every manager pings the other managers periodically, so that it can report their reachability even when there is no
+//! leader. A manager also pings at once when another manager did not answer, a node is down, or the leader changed. The
+//! leader does not ping the managers that answer its Raft heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,8 +1,12 @@
 //! Joins, leaves and demotions of managers, which only the leader carries out.
 //!
-//! A node's object has the wanted role, consensus has the voters, and this module makes them agree. A manager votes
-//! only while its object says so: it is recorded before it gets its vote, and loses its vote before the record goes.
-//! After an interruption, the next leader finishes a demotion, and a promoted node asks to join again.
+//! The node object in the swarm's state holds the role that a node should have, and Raft holds the list of voters. This
+//! module makes the two agree. A node is a voter only while its node object lists it as a manager. So a new manager is
+//! recorded in its node object before it becomes a voter, and a departing manager stops being a voter before that
+//! record is removed.
+//!
+//! If a demotion is interrupted, the next leader finishes it. If a promotion is interrupted, the promoted node asks to
+//! join again.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

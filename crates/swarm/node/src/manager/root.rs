@@ -1,7 +1,8 @@
-//! Completes a rotation of the root certificate: once every node has a certificate of the new root, that root replaces
-//! the old one.
+//! Completes a rotation of the swarm's root CA: once every node has a certificate from the new CA, the new CA replaces
+//! the old CA.
 //!
-//! The dispatcher tells the nodes. A node that is down delays the rotation until it returns or is removed.
+//! The dispatcher tells the nodes about the new CA. A node that is down delays the rotation until the node returns or
+//! is removed.
 
 use std::time::Duration;
 

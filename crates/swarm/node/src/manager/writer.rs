@@ -1,4 +1,4 @@
-//! The leader's writer task: commits to the Raft log the batches that [`skep_control::Writer`] decides on.
+//! The leader's write loop: commits to the Raft log the batches of changes that [`skep_control::Writer`] decides on.
 
 use futures_util::FutureExt;
 use skep_consensus::{Consensus, Notice, ProposeError};

@@ -1,4 +1,5 @@
-//! Commits a batch through whichever manager leads, also while leaders change.
+//! Commits a batch of changes to the swarm's state through the current leader, even if the leader changes in the
+//! meantime.
 
 use std::time::Duration;
 

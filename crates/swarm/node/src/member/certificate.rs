@@ -1,4 +1,4 @@
-//! Renews a member's certificate, and follows a change of the swarm's root.
+//! Renews this node's certificate, and switches to the swarm's new root CA when the CA is rotated.
 
 use std::time::Duration;
 

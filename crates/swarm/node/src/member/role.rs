@@ -1,5 +1,7 @@
-//! A member follows the role in its certificate: a promoted worker starts a manager, a demoted one stops it. It renews
-//! the certificate after 50 to 80 percent of its lifetime.
+//! Keeps this node in the role that its certificate names: a promoted worker starts its manager components, and a
+//! demoted manager stops them.
+//!
+//! The same loop renews the certificate after 50 to 80 percent of the certificate's lifetime.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Finds this host's plain containers that concern the proxy, and notices when they change.
+//! Lists and watches the standalone containers (`docker run`) on this host that matter to the built-in proxy:
+//! containers with routing labels, and containers that run another reverse proxy.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,7 +1,7 @@
 //! The daemon's side of the built-in reverse proxy (ADR 0020).
 //!
-//! It configures this host's proxy from the assignments, and on the leader it orders certificates. The proxy itself
-//! runs in a separate process (`process`).
+//! This module configures this host's proxy with the routes that the leader sends. On the leader, it also orders TLS
+//! certificates. The proxy itself runs in a separate process (`process`).
 
 pub(crate) mod certificates;
 pub(crate) mod containers;

@@ -1,5 +1,5 @@
-//! Reconciles the swarm's record of this host's containers with the containers themselves. It detaches those that are
-//! gone, also after a crash of the daemon.
+//! Compares the swarm's network attachments of this host's standalone containers with the containers that exist. It
+//! removes the attachments of containers that are gone, even after a daemon crash.
 
 use std::sync::Arc;
 use std::time::Duration;

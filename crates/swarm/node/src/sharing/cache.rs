@@ -1,4 +1,4 @@
-//! Searches the build caches of trusted members.
+//! Searches the build caches of other, trusted nodes for a build step that this host's cache lacks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

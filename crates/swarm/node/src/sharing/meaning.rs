@@ -1,4 +1,5 @@
-//! Finds out which image a name refers to now, for a service that follows its tag and for `docker run`.
+//! Finds out which image a name such as `app:latest` refers to now. `docker run` needs the answer, and so does a
+//! service unless the user has pinned its image to a digest.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

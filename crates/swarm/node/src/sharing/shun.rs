@@ -1,7 +1,8 @@
 //! Remembers the nodes that have sent wrong image content, so that they are avoided (shunned).
 //!
-//! A shunned member is asked last for images, and not at all for build steps. It is not ruled out, because it may be
-//! the only source and have one damaged layer; but nothing that it sends is written to disk before it has been checked.
+//! A shunned node is asked last for images, and never for cached build steps. The node is still asked for images,
+//! because it may be the only source and may have just one damaged layer. Everything that the node sends is verified
+//! before it is written to disk.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! Tests of node certificates: renewal, rotation of the root, and an external authority.
+//! Tests of node certificates: renewal, rotation of the root CA, and signing by an external CA.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! Tests with several managers that change roles, join, crash, leave and are cut off. Each write must have exactly one
-//! outcome.
+//! Tests with several managers that change roles, join, crash, leave and are cut off. A write must take effect at most
+//! once, and its caller must be told the true result.
 
 use skep_model::ErrorKind;
 use std::sync::atomic::{AtomicUsize, Ordering};

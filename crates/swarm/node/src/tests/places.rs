@@ -1,4 +1,4 @@
-//! Tests of attaching plain containers, which are not tasks, to swarm networks.
+//! Tests of attaching standalone containers (`docker run --network`) to swarm networks.
 
 use skep_cluster::message::AttachCall;
 use skep_model::ContainerId;

@@ -1,7 +1,7 @@
 //! Makes a consistent point-in-time copy of a volume that is in use, in a folder on the same host.
 //!
-//! It copies in rounds, as for a standby (ADR 0031). The containers that write are frozen only for the last round,
-//! which copies just the latest changes.
+//! The files are copied in several passes, as for a volume's standby copy on another node (ADR 0031). The containers
+//! that write to the volume are frozen only for the last pass, which copies just the latest changes.
 
 use std::os::unix::net::UnixStream;
 use std::path::Path;

@@ -1,8 +1,10 @@
-//! Freezes the containers that write to a group of volumes, while a standby on another host copies the last changes.
-//! One freeze covers all volumes of the group.
+//! Freezes the containers that write to a group of volumes, while another host copies the last changes to its standby
+//! copies (asynchronous replicas) of these volumes.
 //!
-//! This host thaws the containers as soon as it has read the last volume, without waiting for the standby's disk. It
-//! then tells the standby whether the freeze held.
+//! One freeze covers all volumes of the group, so that the copies show the same moment.
+//!
+//! This host thaws the containers as soon as it has read the last volume, without waiting for the other host's disk.
+//! This host then tells the other host whether the containers stayed frozen for the whole read.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! Pulls in advance the images of the services whose volumes have a standby or a second copy on this host, so that a
-//! failover needs no registry.
+//! Pulls a service's image in advance if this host keeps a replica of the service's volume (a standby or a DRBD copy).
+//! A failover to this host then needs no registry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

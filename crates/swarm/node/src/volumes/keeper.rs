@@ -1,8 +1,9 @@
 //! The keeper, the host's main loop for volumes: it reads the volumes on disk, reports them to the leader, and takes
 //! the steps that the leader's orders call for.
 //!
-//! The leader waits for a report before it starts a task or switches a home, so every change is reported at once. All
-//! steps are renames and small files; copying, deleting and measuring run beside the loop.
+//! The leader waits for a report before it starts a task or assigns a volume to another node, so every change is
+//! reported at once. The loop's own steps only rename things and write small files. Slow work, such as copying,
+//! deleting and measuring, runs outside the loop.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

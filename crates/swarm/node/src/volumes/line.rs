@@ -1,4 +1,5 @@
-//! The control connection between a standby and the volume's node, which lasts for one update of the standby.
+//! The control connection between the host with a volume's standby copy (an asynchronous replica) and the host with the
+//! volume itself. The connection lasts for one update of the standby copy.
 //!
 //! Both ends send heartbeats. A host that loses power closes no connection, and the transport would need 15 seconds to
 //! notice.

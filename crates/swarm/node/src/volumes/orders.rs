@@ -1,4 +1,5 @@
-//! The leader's orders about volumes, taken from the member's assignments.
+//! Watches the instructions (orders) that the leader sends to this host about its volumes. Orders that were saved on
+//! disk before the daemon restarted are ignored, because they may be outdated.
 
 use std::collections::BTreeMap;
 

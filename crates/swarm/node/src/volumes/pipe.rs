@@ -1,4 +1,5 @@
-//! Adapts a streaming RPC to the blocking byte stream that `skep-mirror` needs.
+//! Adapts a streaming RPC to a blocking byte stream. The crate `skep-mirror` needs such a stream to copy a volume's
+//! files between hosts.
 
 use std::io::{self, Read, Write};
 

@@ -1,5 +1,5 @@
-//! Trims a host's volume report to its size limits. It also says when to read the disk again, for changes that cause no
-//! event.
+//! Trims this host's report about its volumes to the report's size limits. This module also says when to read the
+//! volumes from disk again, because some changes on disk trigger no event.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

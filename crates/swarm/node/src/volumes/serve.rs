@@ -1,5 +1,7 @@
-//! Serves a volume's files to another node, for a move or a standby. Only the node that the leader has granted access
-//! may read them, and only while the grant lasts.
+//! Serves a volume's files to another node, which is moving the volume or updating its standby copy (an asynchronous
+//! replica).
+//!
+//! A node may read the files only if the leader has granted it access, and only while the grant lasts.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;

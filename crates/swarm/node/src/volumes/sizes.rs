@@ -1,5 +1,6 @@
-//! Measures the sizes of the volumes that the swarm manages, and of their kept old copies. It does so rarely, because
-//! measuring reads every folder, and each new size is a write to the Raft log.
+//! Measures the sizes of this host's swarm-managed volumes, and of the old copies of volumes that the host still keeps.
+//!
+//! Sizes are measured rarely, because measuring reads every folder, and each new size is a write to the Raft log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

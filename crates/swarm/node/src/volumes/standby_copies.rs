@@ -1,8 +1,9 @@
-//! The standby copies of one group of volumes on this host's disk, and the copy rounds that update them. Everything
-//! here blocks.
+//! Updates the standby copies (asynchronous replicas) on this host's disk for one group of volumes, which must all show
+//! the same moment. All functions block.
 //!
-//! During an update, each complete standby keeps a journal. One record in the engine's volume store decides for the
-//! whole group whether the update counts, so after a crash at any point all standbys show the same moment.
+//! During an update, each complete standby copy keeps a journal with which the update can be undone. A single record in
+//! the engine's volume store commits the update for the whole group. So after a crash at any point, all copies in the
+//! group still show the same moment.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

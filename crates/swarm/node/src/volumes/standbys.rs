@@ -1,5 +1,7 @@
-//! Manages the standby copies that this host keeps. It starts and cancels their updates. Before a standby ends, it
-//! undoes any unfinished update.
+//! Starts and cancels the updates of this host's standby copies, which are asynchronous replicas of volumes on other
+//! nodes.
+//!
+//! Before a copy stops being a standby, this module undoes any unfinished update of that copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! The loop that keeps the standby copies of one group of volumes up to date, in the steps that
-//! `agent::volumes::update` decides.
+//! The loop that keeps this host's standby copies (asynchronous replicas) of volumes up to date.
+//!
+//! One loop handles one group of volumes, whose copies must show the same moment. `agent::volumes::update` decides the
+//! steps.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! Delays a copy round of a volume move while a container that should have stopped still writes to the volume. If the
-//! container does not stop, the error names it.
+//! Delays the copying of a volume to another node while a container that should have stopped still writes to the
+//! volume. If the container does not stop, the error names the container.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! A test program that writes a file through `mmap`, so that neither the file's size nor its modification time shows
 //! the writes.
 //!
-//! It counts in the file `/data/counter`, and prints each number once it is written. So a number that is printed twice
-//! means that a write was lost.
+//! The program keeps incrementing a counter in the file `/data/counter`, and prints each new value. After a restart it
+//! continues from the stored value. So if a value is printed twice, a write was lost.
 
 mod sys;
 

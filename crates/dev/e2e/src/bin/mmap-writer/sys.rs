@@ -1,4 +1,4 @@
-//! Maps the counter's file into memory with `mmap`, which the standard library lacks.
+//! Maps a file into memory as one shared counter. This needs `mmap`, which the standard library lacks.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,7 @@
-//! Generates the writes of two clients to a custom object. Some values break its schema, and some are unknown to it.
+//! Generates random requests in which two clients write to one Kubernetes custom resource. The parent module sends the
+//! requests to skep and to a real kube-apiserver, and compares the results.
+//!
+//! Some requests violate the resource's schema, and some set fields that the schema does not have.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

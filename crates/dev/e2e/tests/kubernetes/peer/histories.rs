@@ -1,4 +1,7 @@
-//! Generates the writes of several clients to one object. Names and values are few, so that the clients collide.
+//! Generates random requests in which several clients write to one Kubernetes object. The parent module sends the
+//! requests to skep and to a real kube-apiserver, and compares the results.
+//!
+//! The requests use only a few names and values, so that the clients often write to the same fields.
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;

@@ -1,4 +1,5 @@
-//! Actions of the simulated owner: backups, restores, faulty backup targets, and recoveries on a second swarm.
+//! Actions for the randomized data-loss test: a simulated user backs up and restores volumes, meets faulty backup
+//! storage, and recovers the data on a second swarm.
 
 use crate::owner::judge::{Fault, Keeper, Rule, Verdict};
 use crate::owner::player::{Owner, SCHEDULE};

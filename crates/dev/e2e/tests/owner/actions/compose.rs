@@ -1,5 +1,5 @@
-//! Actions in which the simulated owner runs Docker Compose in the project's folder: before the first deploy, on the
-//! laptop, and beside the deployed stack.
+//! Actions for the randomized data-loss test: a simulated user runs Docker Compose in the project's folder. This
+//! happens before the first deploy, on a laptop, or beside the deployed stack.
 
 use super::home_or_other;
 use crate::owner::judge::{GIVEN_UP, Rule, Verdict};

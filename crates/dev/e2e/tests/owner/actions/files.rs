@@ -1,4 +1,5 @@
-//! Actions in which the simulated owner changes a stack's files, and deploys from other folders and from git.
+//! Actions for the randomized data-loss test: a simulated user changes a stack's files, and deploys from other folders
+//! and from git.
 
 use serde_json::json;
 

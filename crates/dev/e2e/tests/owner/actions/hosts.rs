@@ -1,4 +1,5 @@
-//! Actions in which the simulated owner drains, reboots, rejoins or clones the host that has the data.
+//! Actions for the randomized data-loss test: a simulated user drains, reboots, rejoins or clones the host that has a
+//! volume's data.
 
 use crate::owner::judge::{Rule, Verdict};
 use crate::owner::player::Owner;

@@ -1,8 +1,8 @@
-//! The table of all actions that the simulated owner can take.
+//! The table of all actions that a simulated user can take in the randomized data-loss test.
 //!
-//! Each action begins and ends with the project deployed as its files say. If skep refuses a change, the action takes
-//! the change back or follows skep's advice. So any step can be left out of a test case, which is how a failing case is
-//! shrunk.
+//! Each action begins and ends with the project deployed as the project's files say. If skep refuses a change, the
+//! action takes the change back or does what skep's error message advises. So any action can be left out of a test
+//! case. A failing case is shrunk by leaving actions out.
 
 mod backups;
 mod compose;

@@ -1,4 +1,5 @@
-//! Actions in which the simulated owner restarts, scales, constrains and removes services, with each of the clients.
+//! Actions for the randomized data-loss test: a simulated user restarts, scales, constrains and removes services, with
+//! `skep`, `docker` or `kubectl`.
 
 use serde_json::json;
 

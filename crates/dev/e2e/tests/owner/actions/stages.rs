@@ -1,5 +1,5 @@
-//! Actions in which the simulated owner deploys with additional files: a staging stack from production's folder, a
-//! forgotten env file, and a migration that fails repeatedly.
+//! Actions for the randomized data-loss test: a simulated user deploys a staging stack from production's folder,
+//! forgets an env file, or retries a database migration that keeps failing.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! Actions in which the simulated owner uses Compose-style commands such as `stop`, `run` and `down`, sets variables,
-//! and makes previews.
+//! Actions for the randomized data-loss test: a simulated user runs Compose-style commands such as `stop`, `run` and
+//! `down`, sets variables, and makes temporary copies of the stack (previews).
 
 use serde_json::json;
 

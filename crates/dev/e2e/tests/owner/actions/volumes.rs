@@ -1,5 +1,5 @@
-//! Actions in which the simulated owner moves, copies, imports or removes a volume, including mistakes that
-//! `skep volume undo` takes back.
+//! Actions for the randomized data-loss test: a simulated user moves, copies, imports or removes a volume. Some actions
+//! are mistakes that `skep volume undo` takes back.
 
 use super::home_or_other;
 use crate::owner::judge::{Keeper, Rule, Verdict};

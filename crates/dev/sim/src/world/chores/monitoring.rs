@@ -1,5 +1,5 @@
-//! Simulates metric samples and alerts (modelled on the crate `observer`). Every host uses the same share of a core,
-//! and alerts go to one channel that sometimes fails.
+//! Simulates metric samples and alerts (modelled on the crate `observer`). Every host reports the same CPU usage.
+//! Alerts go to one notification channel, which sometimes fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

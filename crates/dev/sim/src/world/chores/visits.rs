@@ -1,5 +1,5 @@
-//! Simulates the leader's HTTP checks of sites (modelled on the crate `observer`). Tasks answer at once, and sometimes
-//! wrongly until the run's faults end.
+//! Simulates the HTTP requests with which the leader checks websites (modelled on the crate `observer`). Tasks answer
+//! at once. Until the run stops injecting faults, some answers are errors.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Invariant: acknowledged writes survive. Each acknowledged entry is in every manager's log, and had the requested
-//! effect.
+//! Invariant: a write that was acknowledged to a user is never lost. The write's entry is in every manager's copy of
+//! the replicated log, and had the requested effect.
 
 use std::collections::BTreeMap;
 

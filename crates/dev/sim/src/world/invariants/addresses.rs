@@ -1,5 +1,7 @@
-//! Invariant: an address of a network has at most one live owner, in every prefix of the log. Owners are tasks that
-//! have not ended, services' VIPs, nodes' own addresses, and containers that are not tasks.
+//! Invariant: after every entry of the replicated log, each IP address of a network has at most one owner.
+//!
+//! An owner is a task that has not ended, a service (for its virtual IP), a node, or a standalone container
+//! (`docker run`).
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

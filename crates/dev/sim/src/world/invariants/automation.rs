@@ -1,7 +1,10 @@
 //! Invariant: automation keeps its limits.
 //!
-//! A schedule's due time has one run, a replica count stays within its bounds, and only tasks of a lower priority are
-//! evicted. A failed image is not installed again, no node is overbooked, and only users change a service's spec.
+//! - A scheduled service runs once for each due time.
+//! - Autoscaling keeps a replica count within its bounds.
+//! - A task evicts only tasks of a lower priority, and no node has more reservations than resources.
+//! - An automatic update does not install an image again after that image has failed.
+//! - Only users change a service's spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 

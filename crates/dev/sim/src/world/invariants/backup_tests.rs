@@ -1,16 +1,18 @@
-//! Tests that the invariants of backups, restores and standbys detect histories that violate them.
+//! Tests that the invariants of backups, restores and standbys detect histories that violate them. A standby is a
+//! volume's copy on a second node.
 //!
-//! The real code was also broken on purpose, in one place at a time, and scripts like those of `tests/backups.rs` found
-//! each fault:
+//! Bugs were also put into the real code on purpose, one at a time, and scripts like those of `tests/backups.rs` found
+//! each bug. The bugs, by invariant:
 //!
-//! - one_instant: a run on two hosts skips the stage `Freezing`;
-//! - pauses: a daemon ignores the limit of its freeze;
-//! - passwords: every node gets every job;
-//! - histories: a history outlasts its target. Seed 76 (`--model`) found a real fault: retention began while a
-//!   group member was still being uploaded;
-//! - schedules: a run does not cover its due time; a job that a restarted daemon has lost is awaited for ever;
-//! - restores: the swap comes with the first copy; the old data is discarded at once;
-//! - standbys: a promotion ignores the lease, the copy's age, or the rest of its group; a restore keeps the standby.
+//! - one_instant: a backup on two hosts skips the stage `Freezing`;
+//! - pauses: a daemon keeps containers frozen beyond the time limit;
+//! - passwords: every node gets every backup job;
+//! - histories: the record of a volume's backups is kept after the backup target is gone. Seed 76 (`--model`) also
+//!   found a real bug: old snapshots were removed while another volume of the group was still being uploaded;
+//! - schedules: a backup does not count for its due time; a job that a restarted daemon has lost is awaited for ever;
+//! - restores: data is replaced as soon as the first volume has been downloaded; the old data is discarded at once;
+//! - standbys: a failover ignores the old tasks' lease, the standby's age, or the other volumes of its group; a restore
+//!   keeps the standby.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Invariant: a volume's backup history names only snapshots that the backup target has. Retention always leaves a
-//! moment from which all volumes of a task can be restored together.
+//! Invariant: the backup target really has the snapshot that the swarm records as a volume's last good backup.
+//!
+//! When old snapshots are removed, the volumes of a task keep at least one set of snapshots from the same moment. So
+//! those volumes can be restored together.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Invariant: the completed tasks of a job never run again without a request, whichever manager leads. In the end the
-//! whole job is complete, if there are addresses to run it.
+//! Invariant: a completed task of a job runs again only on request, even after a change of leader. In the end the whole
+//! job is complete, unless its networks have run out of IP addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 

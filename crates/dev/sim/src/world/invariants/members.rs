@@ -1,5 +1,5 @@
-//! Invariant: exactly the nodes that should be managers are managers and vote. Once the world has settled, consensus,
-//! the nodes' objects and the users' requests agree.
+//! Invariant: once the swarm has settled, the managers are exactly the nodes that users have asked to be managers. The
+//! roles in the node objects and the list of Raft voters must both agree with that.
 
 use std::collections::BTreeSet;
 

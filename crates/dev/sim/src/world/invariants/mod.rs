@@ -1,8 +1,8 @@
-//! The invariants that the simulator checks, one per file. Each invariant is told of the events that concern it as they
-//! happen.
+//! The invariants that the simulator checks, one per file. During a run, the simulator passes each event to the
+//! invariants as the event happens.
 //!
-//! For each invariant, a test in `tests.rs` shows that it detects a violation. That file also says how the real code
-//! was once broken on purpose, and which seeds found the fault.
+//! For each invariant, a test in `tests.rs` shows that the invariant detects a violation. That file also says how the
+//! real code was once broken on purpose, and which seeds found the fault.
 
 mod acknowledged;
 mod addresses;

@@ -1,9 +1,15 @@
-//! Invariant: a service's volume loses no acknowledged write (ADR 0027). No task writes to a copy that lacks such a
-//! write, the volume's tasks run on one host at a time, and the last copy that has all writes is never discarded.
+//! Invariant: a service's volume loses no acknowledged write (ADR 0027).
 //!
-//! Only a user can give data up, by promoting or restoring another copy, forgetting the volume or removing it. Tasks
-//! that got their node before such a choice, or before the conversion, may go on with another copy until their host
-//! learns of it. An automatic promotion gives data up too, and excuses no task.
+//! - A task writes only to a copy of the volume that has all acknowledged writes.
+//! - The volume's tasks run on one host at a time.
+//! - The last copy that has all acknowledged writes is never discarded.
+//!
+//! A user can choose to give data up: by switching to another copy, restoring a backup, or making the swarm forget or
+//! remove the volume. A task that got its node before that choice may keep using the old copy until its host learns of
+//! the choice. The same exception holds for a task that got its node before the swarm began to track volumes.
+//!
+//! The leader also gives data up when it fails over to a standby (a copy on a second node). In that case, every task
+//! must use the new copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
-//! Invariant: copies of several volumes that claim to show one instant really do. No copy has a write that came after a
-//! write which another copy lacks.
+//! Invariant: when several volumes are copied together, the copies show the same instant. If one copy contains a write,
+//! the other copies contain all earlier writes to their volumes.
 //!
-//! This holds for the snapshots of one paused backup, on whichever hosts, and for standbys that are promoted together.
+//! The invariant covers the snapshots of one backup that paused its containers, even on different hosts. It also covers
+//! standbys (copies on a second node) that replace their volumes together.
 
 use std::collections::BTreeMap;
 

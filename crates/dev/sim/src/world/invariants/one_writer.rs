@@ -1,7 +1,8 @@
 //! Invariant: storage has one writer wherever skep promises that (ADR 0022).
 //!
-//! On one host, the promise always holds. Across two hosts, it holds for the tasks of one service. The exception is a
-//! host that was unreachable for the whole failover delay, and could not tell that it was cut off.
+//! On one host, the promise always holds. Across two hosts, the promise holds for the tasks of one service, with one
+//! exception: a host was unreachable for the whole time in the setting `failover.delay`, and that host could not tell
+//! that it was cut off.
 
 use super::{Holds, Invariant};
 use crate::world::storage::{FAILOVER_DELAY, Writer};

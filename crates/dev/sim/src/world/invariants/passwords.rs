@@ -1,4 +1,6 @@
-//! Invariant: a host gets only the repository passwords of its own backup jobs, and the leader gives a repository to
+//! Invariant: a host gets only the passwords that its own backup jobs need.
+//!
+//! Each volume is backed up to a restic repository with a password of its own. The leader gives a repository to only
 //! one job at a time.
 
 use std::collections::{BTreeMap, BTreeSet};

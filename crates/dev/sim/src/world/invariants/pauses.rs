@@ -1,5 +1,7 @@
-//! Invariant: no task stays frozen for a backup beyond its time limit. A freeze has the shortest limit of the jobs that
-//! share it, and a working daemon ends the freeze by itself.
+//! Invariant: a backup keeps a task frozen no longer than the backup's time limit.
+//!
+//! If several backup jobs share one freeze, the shortest of their limits applies. A running daemon must end the freeze
+//! by itself.
 
 use skep_model::data::backup::{Job, Method};
 

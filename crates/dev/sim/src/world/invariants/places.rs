@@ -1,7 +1,10 @@
-//! Invariant: a plain container on a swarm network keeps its address while it runs. At every point of the log, the
-//! swarm's state has its attachment with that address, unless its node was removed.
+//! Invariant: a standalone container (`docker run`) on a swarm network keeps its IP address while it runs.
 //!
-//! Once the swarm has settled, no other attachments exist, except those of nodes that left without being removed.
+//! The swarm records the container's address in an *attachment*. The attachment must exist after every entry of the
+//! replicated log, unless the container's node was removed.
+//!
+//! Once the swarm has settled, every attachment must belong to a running container. A node that has left the swarm but
+//! was not removed may keep its attachments.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

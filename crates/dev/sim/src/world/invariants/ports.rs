@@ -1,5 +1,5 @@
-//! Invariant: no two services share a port that is published in the mesh, whether requested or assigned, in every
-//! prefix of the log.
+//! Invariant: after every entry of the replicated log, each published port of the routing mesh belongs to at most one
+//! service. This covers ports that users request and ports that the swarm assigns.
 
 use std::collections::BTreeMap;
 

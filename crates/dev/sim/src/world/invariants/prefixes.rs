@@ -1,5 +1,5 @@
-//! Invariant: applied logs are prefixes of one another. Every manager sees the same entries with the same effects, in
-//! the same order. Once the world has settled, all managers have the same state.
+//! Invariant: every manager applies the same entries of the replicated log, in the same order and with the same
+//! effects. Once the swarm has settled, all managers have the same state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

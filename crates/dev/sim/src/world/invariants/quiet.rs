@@ -1,4 +1,5 @@
-//! Invariant: in a settled world there is nothing to do. A full reconcile with any manager's view returns no changes.
+//! Invariant: once the swarm has settled, the leader has nothing left to do. A full reconciliation of any manager's
+//! copy of the state returns no changes.
 
 use skep_control::{Ctx, Dirty, SeededIds, tick};
 

@@ -1,6 +1,8 @@
-//! Invariant: after the faults end, the number of replicas becomes exact within a time limit. Every service has the
-//! requested number of running tasks (or fewer, where its policy lets tasks end, its network has no free address or its
-//! volumes have no place), the hosts run exactly those containers, and no update is in progress.
+//! Invariant: within a time limit after the faults end, every service has the requested number of running tasks.
+//!
+//! The hosts must run exactly the containers of those tasks, and every update must have ended. A service may have fewer
+//! tasks for three reasons: its restart policy lets tasks end, its network has no free address, or no suitable node has
+//! its volumes.
 
 use std::collections::BTreeSet;
 

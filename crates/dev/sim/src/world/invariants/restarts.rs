@@ -1,6 +1,8 @@
-//! Invariant: restart counts survive a change of leader. Within one template, a slot's count never falls, is not below
-//! the observed restarts (delayed replacements of a task by one with the same template), and does not exceed the
-//! policy's attempts.
+//! Invariant: the restart count of a service's slot survives a change of leader.
+//!
+//! While the service's task template stays the same, the count never falls and never exceeds the restart policy's
+//! maximum attempts. The count is also at least the number of restarts that the simulator has seen. A restart is the
+//! delayed replacement of a task by a task with the same template.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Invariant: a restore replaces all its volumes or none, and only once. Later tasks find exactly the snapshot's data,
-//! and the data that was replaced is kept for a day.
+//! Invariant: a restore from a backup replaces all of its volumes or none, and only once. Tasks that start afterwards
+//! find exactly the backup's data. The replaced data is kept for a day.
 
 use std::collections::{BTreeMap, BTreeSet};
 

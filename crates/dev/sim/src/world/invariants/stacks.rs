@@ -1,10 +1,13 @@
-//! Invariant: a deploy keeps its promises, whichever manager leads and whichever host fails:
-//! - no service is written before its start conditions, such as `depends_on`, were met by tasks of the same revision;
-//! - a revision runs its migration at most once, a rollback never, and none starts after its deploy has ended;
-//! - the stack ends wholly new, or wholly as before, unless the outcome says otherwise;
-//! - the leader does not overwrite a user's edit;
-//! - the services that it writes are those in the plan;
-//! - every rollout ends.
+//! Invariant: a deploy keeps its promises, whichever manager leads and whichever host fails. Each deploy creates a
+//! *revision* of the stack.
+//!
+//! - The leader writes a service only after tasks of the same revision have met the service's start conditions, such as
+//!   `depends_on`.
+//! - A revision runs its migration at most once, and only before its deploy has ended. A rollback runs no migration.
+//! - The stack ends wholly new or wholly as before, unless the deploy's reported outcome says otherwise.
+//! - The leader does not overwrite a user's edit.
+//! - The leader writes exactly the services that the deploy's plan lists.
+//! - Every rollout ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,9 +1,11 @@
-//! Invariant: a standby, which is a volume's copy on a second node, only ever gains writes. So no empty or unrelated
-//! volume overwrites it.
+//! Invariant: a standby, which is a volume's copy on a second node, only ever gains writes. So an empty or unrelated
+//! volume never overwrites a standby.
 //!
-//! A standby is promoted together with the other volumes of its group. The leader promotes it by itself only when the
-//! old writers have stopped and the copy is young enough, and never removes the old node's data. After the faults end,
-//! every standby whose source node is up is complete.
+//! To *promote* a standby is to use it in place of the original volume. The standbys of volumes that belong together
+//! are promoted together. The leader promotes a standby automatically only if the old writers have stopped and the
+//! standby is recent enough. The leader never removes the data on the old node.
+//!
+//! After the faults end, every standby must be complete if the node with the original volume is up.
 
 use std::collections::BTreeSet;
 

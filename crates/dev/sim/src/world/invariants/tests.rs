@@ -1,6 +1,8 @@
 //! Tests that each invariant detects a simulated world that violates it.
 //!
-//! The real code was also broken on purpose, in one place at a time, and the first 60 seeds found it unless noted:
+//! Bugs were also put into the real code on purpose, one at a time. The list names the invariant, the bug, and the
+//! seeds that found the bug. Unless noted, the first 60 seeds were tried. `--model` marks runs with the simplified
+//! replicated log.
 //!
 //! - acknowledged: a refused proposal is answered as if it had been applied (37 seeds, the first is 3);
 //! - one_leader: a vote is not written to disk (seed 39);

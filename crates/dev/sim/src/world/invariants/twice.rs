@@ -1,5 +1,5 @@
-//! Invariant: a task that must not run twice (`skep.stop-after`) never does. This holds while its host is cut off,
-//! after a change of leader, and whatever the clocks show.
+//! Invariant: a task of a service with the label `skep.stop-after` never runs at the same time as its replacement. This
+//! holds in network partitions, across leader changes, and with wrong clocks.
 
 use std::collections::BTreeMap;
 

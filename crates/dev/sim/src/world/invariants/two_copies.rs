@@ -1,6 +1,8 @@
-//! Invariant: a write to a replicated volume is on two disks, unless a disk has failed or the store says that one copy
-//! is left (ADR 0054). After the faults end, each volume is as its labels ask. `newest_data` checks that no write is
-//! lost.
+//! Invariant: every write to a replicated volume reaches two disks (ADR 0054). One disk is enough only if the other
+//! disk has failed, or if the swarm's state records that only one copy is left.
+//!
+//! After the faults end, a volume must be replicated exactly if its labels ask for replication. The invariant
+//! `newest_data` checks that no write is lost.
 
 use skep_model::data::volume::replication::PairPhase;
 use skep_model::data::volume::{HostVolumes, Volume};

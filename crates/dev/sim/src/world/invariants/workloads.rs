@@ -1,6 +1,8 @@
-//! Invariant: each decision about a Kubernetes workload respects the workload's bounds and order, given what the
-//! deciding leader knew. Once the swarm has settled, every rollout is complete, and every Job has ended for a true
-//! reason.
+//! Invariant: the leader respects each Kubernetes workload's limits, such as `maxSurge`, and the order of its pods.
+//! Each decision is judged by the state that the leader saw when it decided.
+//!
+//! Once the swarm has settled, every rollout must be complete, and every Job must have ended for the reason that its
+//! status gives.
 
 use std::collections::BTreeSet;
 

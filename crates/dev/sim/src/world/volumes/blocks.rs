@@ -1,8 +1,11 @@
 //! Simulates the DRBD copies of replicated volumes (ADR 0054), and the hosts' kernels, which keep replicating without a
 //! daemon.
 //!
-//! `disk::drbd` models the kernel's module. `steps` takes the steps that `skep_agent` decides, and
-//! `conversions` copies the files. An offered copy has a mount point among the host's volumes, which shows its writes.
+//! `disk::drbd` models the kernel module. `steps` takes the steps that `skep_agent` decides, and `conversions` copies
+//! files when a volume becomes replicated or stops being replicated.
+//!
+//! A host *offers* a copy to its containers by listing the copy as an ordinary volume. That volume shows the writes
+//! that the copy has.
 
 mod conversions;
 

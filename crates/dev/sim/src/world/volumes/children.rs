@@ -1,5 +1,5 @@
-//! Simulates the child processes that run backups, restores and repository upkeep. Each piece of their work takes some
-//! time, and takes effect at the end of that time.
+//! Simulates the daemon's child processes that make backups, restore them, and maintain the stored backups. Each piece
+//! of their work takes some time, and takes effect at the end of that time.
 
 use skep_agent::backups::Event;
 use skep_model::Timestamp;

@@ -1,7 +1,9 @@
-//! Containers that mount local volumes: the checks before they are created and started, and their writes.
+//! Simulates containers that mount local volumes: the checks before a container is created and started, and the
+//! container's writes.
 //!
-//! A running container writes when it starts, when it ends, around a freeze, and whenever its volume is read. Writes at
-//! other moments would show no further fault, except on a host with DRBD, where it writes all the time.
+//! A container writes when it starts, when it ends, before and after it is frozen, and whenever its volume is read. On
+//! most hosts, more writes would reveal no further bug. With DRBD replication they can, so containers on a host with
+//! DRBD also write at random times.
 
 use skep_agent::volumes::may_use;
 use skep_model::TaskId;

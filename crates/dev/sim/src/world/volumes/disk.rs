@@ -1,5 +1,5 @@
-//! A simulated host's disk with its named volumes. Every change is atomic and durable, and the disk survives leaving
-//! the swarm.
+//! A simulated host's disk with its named volumes. Every change is atomic and durable. The disk keeps its content when
+//! the host leaves the swarm.
 
 pub(super) mod drbd;
 mod generations;

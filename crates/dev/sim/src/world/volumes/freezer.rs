@@ -1,7 +1,11 @@
-//! Simulates the freezing of the containers that write to some volumes. The supervisor ends each freeze at its time
-//! limit, even without a daemon.
+//! Simulates freezing (pausing) the containers that write to a set of volumes, so that the volumes can be copied
+//! consistently.
 //!
-//! Writers write right before and after a freeze. So two copies show one instant only if their freezes overlap.
+//! Each freeze has a time limit. The host's container supervisor ends the freeze at that limit, even if the daemon is
+//! dead.
+//!
+//! The containers write right before and after a freeze. So copies of two volumes show the same instant only if their
+//! freezes overlap.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! The daemon's loop of backups and restores (modelled on `skep-node`'s `backups/`). It takes the steps that
-//! `skep_agent::backups` decides; `children` has the processes that do the work.
+//! Simulates the daemon's loop that runs backups and restores (modelled on `skep-node`'s `backups/`).
+//!
+//! The loop takes the steps that `skep_agent::backups` decides. The module `children` simulates the processes that do
+//! the work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

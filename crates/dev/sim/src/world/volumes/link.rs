@@ -1,5 +1,5 @@
-//! The simulated connection to the node that has a volume's data, over which a move or a standby copies it (modelled on
-//! `skep-node`'s `volumes/link.rs`).
+//! The simulated connection over which a host copies a volume from the node that has the data (modelled on
+//! `skep-node`'s `volumes/link.rs`). Volume moves and updates of standby copies both use it.
 
 use std::time::Duration;
 

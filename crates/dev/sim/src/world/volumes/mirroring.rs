@@ -1,8 +1,8 @@
-//! Simulates the updates of a standby, which is a volume's copy on a second node. It takes the steps that
+//! Simulates the updates of a standby, which is a volume's copy on a second node. This module takes the steps that
 //! `skep_agent::volumes::update` decides, and also plays the source node.
 //!
-//! Containers write between the readings of two volumes. So a round of copying shows one instant only if the containers
-//! stay frozen throughout.
+//! One round of copying reads several volumes in turn, and the simulated containers write between two reads. So the
+//! copies show one instant only if the containers stay frozen for the whole round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Watches the leader's records of volumes in the replicated log, and writes their changes to the run's trace. It tells
-//! the invariants when an upgrade or a user has decided which copy is the volume's data.
+//! Watches the leader's records of volumes in the replicated log, and writes each change to the run's trace.
+//!
+//! This module also tells the invariants which copy of a volume was chosen as the valid one. A user can make that
+//! choice. The leader also makes it when an upgraded swarm begins to track existing volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Watches the replicated log for records in which a restored copy or a standby replaces a volume's data.
+//! Tells the invariants when the replicated log shows that a volume's data was replaced, either by a restored backup or
+//! by a standby (the volume's copy on a second node).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The moments of moves, backups, restores and standbys at which a fault can be aimed.
+//! Names the stages of a volume's move, backup, restore or copy to a second node, so that the simulator can inject a
+//! fault at exactly one stage.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {

@@ -1,4 +1,5 @@
-//! Backup targets: folders with one repository for each volume. A snapshot is written whole or not at all.
+//! Simulated backup targets, which are the places that store backups. A target is a folder with one restic repository
+//! for each volume. A snapshot is written whole or not at all.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Tests the cost of inputs at their size limits: Compose files, the files that a deploy uploads, Dockerfiles, and
-//! request bodies of Docker's API.
+//! Tests that memory allocations grow only linearly with the size of these inputs: Compose files, the files that a
+//! deploy uploads, Dockerfiles, and request bodies of Docker's API.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Tests the cost of Kubernetes objects at their size limits, from the request to the hosts' assignments.
+//! Tests that memory allocations grow only linearly with the size of a Kubernetes object, from the API request until
+//! the hosts are assigned their tasks.
 
 use serde_json::{Value, json};
 use skep_agent::spec::values::PodValues;

@@ -1,5 +1,5 @@
-//! Tests that cost grows about linearly up to the limits on the size of inputs: ten times the input may cost at most
-//! fifteen times as much.
+//! Tests that skep's work grows about linearly with the size of an input, up to the input's size limit. Ten times the
+//! input may take at most fifteen times the work.
 //!
 //! The work is counted in allocations, or in allocated bytes for a limit in bytes. Unlike a time, these counts do not
 //! depend on how busy the machine is. A loop that allocates nothing is not seen here; `cargo xtask bench` has the

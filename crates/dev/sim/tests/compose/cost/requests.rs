@@ -1,4 +1,5 @@
-//! Tests the cost of secrets, configs, join tokens, backups and the reports of nodes at their size limits.
+//! Tests how memory allocations grow with the size or number of secrets, configs, join tokens, a backup's volumes, and
+//! a node's devices and addresses.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Tests the cost of Gateway API and Istio objects at their size limits, from the request to the proxy's configuration.
+//! Tests that memory allocations grow only linearly with the size of Gateway API and Istio objects, from the API
+//! request until the proxy's configuration is built.
 
 use serde_json::{Value, json};
 use skep_control::routing::Routing;

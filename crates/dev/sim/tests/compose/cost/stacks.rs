@@ -1,4 +1,4 @@
-//! Tests the cost of planning and deploying a stack at its size limits.
+//! Tests that memory allocations grow only linearly with the size of a stack, both in a dry run and in a deploy.
 
 use std::cell::Cell;
 

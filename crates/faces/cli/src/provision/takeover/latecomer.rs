@@ -1,7 +1,8 @@
-//! Switches a host that a takeover has left out to the engine that the other hosts run: to skep, or back to Docker.
+//! Switches one host that was left out of `skep takeover`, which replaces Docker with skep. The host gets the engine
+//! that the other hosts run: skep, or Docker if the takeover was undone.
 //!
-//! Only that host goes through the stages. Its progress record keeps its old serial number, so that the record on the
-//! other hosts remains the newest.
+//! Only this host goes through the takeover's stages. Every host stores a record of the takeover's progress, with a
+//! serial number. This host's record keeps its old number, so that the other hosts' record remains the newest.
 
 use anyhow::{Context, ensure};
 use serde_json::Value;

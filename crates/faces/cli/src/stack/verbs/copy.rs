@@ -1,4 +1,7 @@
-//! `skep cp`, with the rules of `docker cp`: a copy goes into a folder that exists, and otherwise takes the name given.
+//! `skep cp`: copies files between this machine and a service's containers.
+//!
+//! As with `docker cp`, the copy goes into the destination if the destination is an existing folder. Otherwise the
+//! destination is the name of the copy.
 
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};

@@ -1,4 +1,4 @@
-//! `skep exec`, and the flags that it shares with `skep run`.
+//! `skep exec`, which runs a command in a service's running container, and the flags that it shares with `skep run`.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;

@@ -1,5 +1,7 @@
-//! `skep run`: runs a one-off command in a new container of a service. It creates the run, attaches to the container,
-//! lets it start, and removes it afterwards (ADR 0050).
+//! `skep run`: runs a one-off command in a new container of a service (ADR 0050).
+//!
+//! The CLI asks the swarm for the container, attaches to the container before the command starts, and removes the
+//! container afterwards.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Finds a user's name and role in the claims, in the shapes that providers give them.
+//! Finds a user's name and role in the claims of an OpenID Connect sign-in. Identity providers differ in how they name
+//! and nest these claims.
 
 use serde_json::Value;
 use skep_model::admin::access::Role;

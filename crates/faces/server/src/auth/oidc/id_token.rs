@@ -1,4 +1,5 @@
-//! Checks an ID token: its signature by the provider's keys, and its claims (OIDC Core 3.1.3.7).
+//! Checks the ID token of an OpenID Connect sign-in: that the identity provider has signed it, and that its claims are
+//! valid (OIDC Core 3.1.3.7).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;

@@ -1,4 +1,5 @@
-//! Carries channels as the streams of a SPDY connection.
+//! Carries the stdin, stdout and other channels of `kubectl exec` and `kubectl attach` over a SPDY connection, with one
+//! SPDY stream for each channel.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

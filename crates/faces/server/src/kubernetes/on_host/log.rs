@@ -1,4 +1,4 @@
-//! The log of one run of a container, as plain text.
+//! Serves `kubectl logs` on the pod's host: sends what a container has logged during one run, as plain text.
 
 use std::future::ready;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,6 @@
-//! The side of logs, exec, attach and port-forward that runs on the container's host. It speaks the client's protocol,
-//! so the manager only copies bytes.
+//! Serves the Kubernetes API's logs, exec, attach and port-forward on the host that runs the container.
+//!
+//! This host speaks the client's protocol, so the manager between the client and this host only copies bytes.
 
 mod forward;
 mod log;

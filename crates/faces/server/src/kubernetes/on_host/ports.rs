@@ -1,5 +1,5 @@
-//! Opens connections to a pod's ports on the pod's host. They serve the API's `proxy` subresource, and the port-forward
-//! of the Python and JavaScript clients.
+//! Opens connections to a pod's ports on the pod's host, for the Kubernetes API's `proxy` subresource and for port
+//! forwarding by Kubernetes' Python and JavaScript client libraries.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;

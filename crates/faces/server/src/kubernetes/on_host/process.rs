@@ -1,4 +1,5 @@
-//! exec and attach: joins a process with the channels of a client.
+//! Serves `kubectl exec` and `kubectl attach` on the pod's host: connects the standard streams of a process in the
+//! container to the client.
 
 use axum::extract::Request;
 use axum::response::Response;

@@ -1,5 +1,5 @@
-//! API routes that configure and list a stack's previews. A preview is itself a stack, so all other stack routes work
-//! on it.
+//! API routes that configure and list a stack's previews. A preview is a temporary copy of the stack, for example for a
+//! git branch. A preview is itself a stack, so all other stack routes work on it.
 
 use axum::Json;
 use axum::extract::State;

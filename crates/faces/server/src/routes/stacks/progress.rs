@@ -1,5 +1,5 @@
-//! Streams the progress of a deploy to the client. Besides what the swarm's state says, the stream has a failed task's
-//! last log lines, and the hosts' confirmation that they route traffic to the new tasks.
+//! Streams the progress of a deploy to the client. The stream also has the last log lines of a failed task, and reports
+//! whether all hosts have begun to route traffic to the new tasks.
 
 use std::time::Duration;
 

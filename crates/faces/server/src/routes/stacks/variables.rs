@@ -1,4 +1,4 @@
-//! Lists and changes the variables of a stack.
+//! API routes that list and change a stack's variables, such as those that its Compose files use as `${NAME}`.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,5 @@
-//! A manager's calls to the node that reads or stages a volume's files, and that node's routes for them.
+//! Both ends of the internal calls for importing, exporting or copying a volume. A manager asks a node to read a
+//! volume's files or to write new files to a staging folder, and the node's routes do so.
 
 use std::io;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Applies the AppArmor profile and the user namespace when a container starts. Execs get the confinement that the
-//! running container has, so a container that an older release has started stays as it is.
+//! Applies the AppArmor profile and the user namespace when a container starts, and records both.
+//!
+//! `docker exec` uses the recorded values, so an upgrade of skep does not change how a running container is confined.
 
 use std::fs;
 use std::io;

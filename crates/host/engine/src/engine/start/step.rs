@@ -1,5 +1,5 @@
 //! Runs a build step in a temporary container that has no record on disk, no log and no events. If the daemon dies
-//! meanwhile, the next daemon kills the process, because it has no record, and removes its leftovers.
+//! meanwhile, the next daemon kills and removes this unrecorded container.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Applies the values that a container gets anew at each start: secret environment variables, and the variables and
 //! volumes of a Kubernetes pod.
 //!
-//! The variables and arguments are written only to the OCI bundle in the exec root, which no API shows.
+//! These variables, and the command's arguments, are written only to the container's OCI bundle in skep's runtime
+//! directory. No API shows that bundle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};

@@ -1,5 +1,6 @@
-//! Remembers which host folders the containers of `docker compose` could write to, also after `docker compose down`.
-//! Without this record, a deploy of that project from another machine would not know of their data. The methods block.
+//! Remembers which host folders the containers of `docker compose` had mounted writable, even after
+//! `docker compose down`. Without this record, a skep deploy of that project from another machine would not know that
+//! these folders hold data. The methods block.
 
 use skep_model::Labels;
 use skep_model::data::volume::ComposeFolder;

@@ -1,11 +1,14 @@
-//! Volumes whose files are on a replicated DRBD device (ADR 0054). The caller mounts the device, and *offers* a folder
-//! on it to containers: that folder is then bind-mounted on the volume's `_data`. The methods block.
+//! Volumes whose files are on a replicated DRBD device (ADR 0054). The caller mounts the device, and *offers* one of
+//! its folders to containers.
 //!
-//! A frozen device blocks every read and write, so this module never reads or writes the device under a lock. Asking
-//! for the status of the mount's root or of its file system is safe, because the kernel has both in memory.
+//! This module bind-mounts the offered folder on the volume's `_data` directory. The methods block.
 //!
-//! A container that mounts `/` or the data root gets copies of both mounts, which an unmount may not reach, and which
-//! keep the device open. The kernel drops them when their mount point is deleted.
+//! While DRBD has suspended the device, every read and write blocks. So this module never accesses the device while it
+//! holds a lock. `stat` and `statfs` on the mount's root are safe, because the kernel answers them from memory.
+//!
+//! A container that mounts the host's `/` or skep's data root gets its own copies of the device's mount and of the bind
+//! mount. These copies keep the device open, and an unmount on the host may miss them. The kernel drops the copies when
+//! their mount point is deleted.
 
 use std::collections::BTreeMap;
 use std::fs;

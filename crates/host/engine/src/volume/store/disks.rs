@@ -1,5 +1,7 @@
-//! Remembers on which mounted disk each bind-mounted host folder of a task was. After a reboot that disk may be
-//! missing, and a database would then start empty on the bare mount point. The methods block.
+//! Remembers which disk holds each host folder that a task bind-mounts.
+//!
+//! After a reboot that disk may not be mounted, and a database would then start with an empty folder. The methods
+//! block.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

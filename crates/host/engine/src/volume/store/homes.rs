@@ -1,5 +1,7 @@
-//! Keeps this host's list of *homes*, which says which node has the data of each service's volume, and tracks the
-//! containers that write to such data. `model::data::volume::occupancy` uses both to refuse a second writer.
+//! Keeps this host's list of *homes*, and tracks the containers that write to a service's volume. A volume's home is
+//! the node that holds its data.
+//!
+//! `model::data::volume::occupancy` uses the list and the writers to refuse a second writer.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

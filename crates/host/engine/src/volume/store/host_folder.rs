@@ -1,9 +1,12 @@
-//! Replaces the files in a bind-mounted host folder, for example in a restore, and keeps the old files. The swarm
-//! tracks such a folder by an empty volume, which changes in step with the folder. The methods block.
+//! Replaces the files in a bind-mounted host folder, for example in a restore, and keeps the old files.
 //!
-//! A copy that is set aside, such as the old files or the files of a restore, is in `.skep-aside-KEY/_data`, beside the
-//! folder, so that one rename puts the copy in place. A mount point cannot be renamed, so its copies are kept inside
-//! it, and its entries move one by one. Each step can be repeated after a crash.
+//! In the swarm's state, an empty volume stands for such a folder. When the swarm orders that volume's data to be
+//! replaced, the folder's files are replaced too. The methods block.
+//!
+//! Files that are not in use, such as the old files or the files of a pending restore, are kept in
+//! `.skep-aside-KEY/_data` next to the host folder. So one rename can put them in the folder's place. If the host
+//! folder is a mount point, it cannot be renamed. Then the unused files are kept inside the folder, and are moved one
+//! entry at a time. Each step can be repeated after a crash.
 
 use std::ffi::OsString;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};

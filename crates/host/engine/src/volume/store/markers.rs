@@ -1,5 +1,5 @@
-//! Reads and writes *markers*. A marker is a file beside a volume's data that says which copy of a swarm's volume this
-//! data is. The methods block.
+//! Reads and writes *markers*. A service's volume can have copies on several hosts, and a marker is a file beside the
+//! data that identifies this copy. The methods block.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,7 +1,9 @@
-//! Hands an anonymous volume of `docker compose up` over to the named volume that a deploy has in its place.
+//! When a project moves from `docker compose up` to a skep deploy, renames each of its anonymous volumes to the named
+//! volume that the deploy uses instead.
 //!
-//! Only the container knows the service and the path of such a volume, and `docker compose down` removes it. So a note
-//! is stored under the name of the future volume. It says which anonymous volume Compose used last. The methods block.
+//! Only the Compose container records which service and path an anonymous volume belongs to, and `docker compose down`
+//! removes that container. So this module stores a small record under the name of the future volume. The record says
+//! which anonymous volume Compose used last. The methods block.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Tests of the store with a real directory and real mounts (as root).
+//! Tests of the volume store with a real directory and real mounts (as root).
 
 mod devices;
 mod homes;

@@ -1,4 +1,5 @@
-//! The journal's log file: a header, then records that are read from the last to the first.
+//! The log file of the journal that can undo an interrupted update of a copied folder. It has a header, and then
+//! records that are read from the last to the first.
 //!
 //! The header has four fields of eight bytes: a magic word, the version, the update's number, and the length of the
 //! part that is known to be on disk. Bytes beyond that length mean nothing, so a torn write needs no checksum. Each

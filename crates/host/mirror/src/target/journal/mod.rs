@@ -1,13 +1,15 @@
-//! The undo journal of an update, which can bring the copy back to its state before the update.
+//! The undo journal of a copied folder. If an update of the copy is interrupted, the journal brings the copy back to
+//! its state before the update.
 //!
-//! It records states, not operations, under two rules:
+//! The journal records states instead of operations, under two rules:
 //!
-//! 1. Each record is true of the copy when it is written.
-//! 2. A name, a block or the metadata of an inode changes only after a record of it is on disk. A folder's record
-//!    comes before those of its entries, and a file's before those of its blocks.
+//! 1. Each record describes a part of the copy as that part is when the record is written.
+//! 2. A name, a block or the metadata of an inode changes only after a record of it is on disk. A folder is recorded
+//!    before its entries, and a file is recorded before its blocks.
 //!
-//! So the first record of anything states what was committed. A rollback makes each record true again, from the last
-//! to the first. It need not know which changes have reached the disk, nor how far an earlier rollback came.
+//! So the first record of each part describes that part before the update. A rollback restores the state in each
+//! record, from the last record to the first. The rollback need not know which changes have reached the disk, or how
+//! far an interrupted rollback got.
 
 mod folder;
 mod log;

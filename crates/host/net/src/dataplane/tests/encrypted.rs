@@ -1,4 +1,4 @@
-//! Tests of encrypted overlays, checked by the packets between the hosts.
+//! Tests of encrypted overlays. They inspect the packets that travel between the hosts.
 
 use std::io::{ErrorKind, Write};
 use std::net::{Ipv4Addr, UdpSocket};

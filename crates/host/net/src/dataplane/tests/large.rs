@@ -1,4 +1,5 @@
-//! Tests of networks with many services, whose balancers are maps.
+//! Tests of load balancing on networks with many services, where shared nftables maps replace the chain of each
+//! service.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};

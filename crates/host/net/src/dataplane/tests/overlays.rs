@@ -1,4 +1,5 @@
-//! Tests of containers of two hosts on one overlay, and connections to services' addresses.
+//! Tests that containers on two hosts reach each other over an overlay, both directly and through a service's virtual
+//! address.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};

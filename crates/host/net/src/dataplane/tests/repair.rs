@@ -1,4 +1,5 @@
-//! Tests that changes by other programs are undone, and nothing else changes.
+//! Tests that skep restores its network configuration after another program has changed it, and that this repair
+//! changes nothing else.
 
 use skep_model::services::service::Protocol;
 use skep_model::worker::plan::{Backend, HostPlan, MeshPort};

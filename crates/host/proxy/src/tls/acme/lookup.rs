@@ -1,4 +1,5 @@
-//! The DNS queries of a challenge: CNAMEs, the zone of a name, its name servers, and their TXT records.
+//! The DNS queries that ACME's DNS challenge needs: CNAMEs, the zone of a name, the zone's name servers, and their TXT
+//! records.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! Polls an ACME server until it has processed a certificate order.
 //!
-//! The library's own polling ends at the first error, and at a `Retry-After` beyond its deadline. ZeroSSL gives both
-//! for orders that end well, and may take many minutes.
+//! The ACME library's own polling is not used, because it gives up at the first error, or when `Retry-After` is beyond
+//! its deadline. ZeroSSL sends such responses even for orders that later succeed, and may take many minutes.
 
 use std::time::Duration;
 

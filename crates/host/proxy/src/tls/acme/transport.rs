@@ -1,5 +1,8 @@
-//! HTTP for the ACME library. Unlike the library's own client, this one uses the daemon's proxies, limits the
-//! size of answers, and keeps two headers that the library drops: `Retry-After` of a refusal, and `Link` of a chain.
+//! HTTP for the ACME library. Unlike the library's own client, this client uses the daemon's HTTP proxies and limits
+//! the size of responses.
+//!
+//! It also keeps two headers that the library drops: `Retry-After` when the server refuses a request, and `Link`, which
+//! lists alternative certificate chains.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Sets the resource quotas of stacks, and refuses an operator's write that would exceed a quota.
+//! Sets the resource quotas of stacks, and enforces them on the writes of operators (users who are limited to some
+//! stacks).
 //!
-//! A quota counts the most that the specs allow, such as the upper bound of autoscaling. So it is checked only when a
-//! spec is written, and the leader never has to refuse a task.
+//! A quota counts the most resources that the stack's service specs allow, such as the upper bound of autoscaling. So a
+//! quota is checked only when a spec is written, and the leader never has to refuse a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 

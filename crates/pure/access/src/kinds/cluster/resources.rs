@@ -1,5 +1,5 @@
-//! Creates, replaces and removes resources of any kind, which are skep's own objects in the store. Only an admin may
-//! use these generic writes.
+//! Creates, replaces and removes any *resource*, which is an object of skep's own in the swarm's state, such as an
+//! account or a quota. Only an admin may use these generic writes.
 
 use skep_model::admin::access::check_name;
 use skep_model::resource::{Resource, ResourceKey};

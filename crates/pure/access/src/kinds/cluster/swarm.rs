@@ -1,4 +1,4 @@
-//! Updates the swarm's spec, and replaces its root, join tokens and unlock key.
+//! Updates the swarm's spec, and rotates the swarm's root CA, join tokens and unlock key.
 
 use skep_model::deploys::validate;
 use skep_model::nodes::cluster::ClusterSpec;

@@ -1,5 +1,5 @@
-//! Removes a user's account and the tokens that it created, and lists the keys that the user may have copied and that
-//! should be changed.
+//! Removes a user's account, and by default the API tokens that the user created. The reply lists the credentials that
+//! the user may have copied, such as join tokens, so that an admin can change them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Sets and removes the swarm's backup target (ADR 0030).
+//! Sets and removes the swarm's backup target, which is the place where its backups are stored (ADR 0030).
 
 use skep_model::data::backup::policy::SCHEDULE_LABEL;
 use skep_model::data::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot, Work};

@@ -1,5 +1,5 @@
-//! Admits a request to back volumes up. The leader then runs the backup, and records each volume's result in the status
-//! of the run.
+//! Admits a request to back up volumes. The leader then runs the backup, and records each volume's result in the
+//! backup's status.
 
 use std::collections::BTreeSet;
 

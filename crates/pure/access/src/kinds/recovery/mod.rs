@@ -1,4 +1,5 @@
-//! The rules for saving data and getting it back: backups, restores, standbys, imports and exports, and undo.
+//! The admission rules for saving data and getting it back: backups, restores, standby copies of volumes, imports and
+//! exports, and `skep volume undo`.
 
 pub(crate) mod backup_target;
 pub(crate) mod backups;

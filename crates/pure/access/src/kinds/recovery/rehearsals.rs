@@ -1,5 +1,8 @@
-//! Admits the commands for a swarm that was restored from a backup: retrying the failed steps of the recovery, and
-//! ending the rehearsal, which declares the swarm to be production.
+//! Admits two commands for a swarm that was restored from a backup. One command retries the failed steps of the
+//! recovery.
+//!
+//! The other command ends a *rehearsal*, which is a trial recovery. It declares the restored swarm to be the production
+//! swarm.
 
 use skep_model::Timestamp;
 use skep_model::data::backup::{Recovery, RecoveryStep, StepState, Target};

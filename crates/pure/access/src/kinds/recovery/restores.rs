@@ -1,7 +1,8 @@
 //! Admits a request to restore volumes from a backup.
 //!
-//! The warnings in the reply say which snapshot replaces which data, so that a client can show them before it asks for
-//! confirmation. The swarm need not know the volumes, because it may be a new swarm.
+//! The warnings in the reply say which snapshot replaces which data, so that a client can show the warnings before
+//! asking for confirmation. The request may name volumes that the swarm does not know, because a backup can be restored
+//! into a new swarm.
 
 mod choose;
 pub(crate) mod recovery;

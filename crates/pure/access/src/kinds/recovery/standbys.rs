@@ -1,4 +1,5 @@
-//! Promotes a standby, the spare copy of a volume on another node, to be the volume's data (ADR 0031).
+//! Promotes a standby, which is the spare copy of a volume on another node. The standby then becomes the volume's live
+//! data (ADR 0031).
 //!
 //! Volumes that are mounted together were copied at the same moment, so all of them are promoted or none.
 

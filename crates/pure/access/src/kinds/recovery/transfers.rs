@@ -1,8 +1,9 @@
 //! Imports, exports, copies and renames of volumes.
 //!
-//! `plan` checks a request before any byte moves, and names the nodes. A node then stages the files as a copy that is
-//! set aside. [`complete`] checks again, and makes that copy the data in one change, as a restore does. Until then the
-//! swarm's state knows nothing of the transfer, so a failure leaves nothing to take back.
+//! Such a transfer has three steps. First, `plan` checks the request and chooses the nodes. Then a node writes the
+//! files to a staging copy. Last, [`complete`] checks the request again, and makes the staging copy the volume's data
+//! in one change, as a restore does. Only the last step changes the swarm's state, so an earlier failure leaves nothing
+//! to undo.
 
 pub(crate) mod former_names;
 pub(crate) mod plan;

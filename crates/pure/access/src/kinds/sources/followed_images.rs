@@ -1,10 +1,10 @@
-//! Pins a service's image to a digest, so that all its tasks run the same build. The pin moves when Docker would run a
-//! newer build (ADR 0019).
+//! Pins a service's image to a digest, so that all its tasks run the same build. The pin is updated in the cases in
+//! which Docker would run a newer build (ADR 0019).
 //!
-//! - A tag without a digest gets a pin that the API does not show. This pin moves with each update that replaces the
-//!   tasks anyway.
-//! - An image id that the docker CLI has resolved from a tag moves only with `--force`.
-//! - Other digests never move, and neither do the pins of `skep deploy`.
+//! - A tag without a digest gets a pin that the API does not show. The tag is resolved again at each service update
+//!   that replaces the tasks anyway.
+//! - If the docker CLI has resolved the tag to an image id, the tag is resolved again only by an update with `--force`.
+//! - All other digests stay as they are, and so do the pins that `skep deploy` has set.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! Keeps an operator from running or mounting the images and shipped files of other stacks.
+//! Keeps an operator (a user who is limited to some stacks) from running or mounting the images of other stacks, or the
+//! files that were deployed with other stacks.
 //!
-//! A node accepts an image id after any name, and every role can list ids. So an image's name proves nothing. The check
-//! looks at the specs as they will be stored, and asks the nodes which image each new name refers to.
+//! An image's name proves nothing: a node accepts an image id after any name, and every user can list the ids. So the
+//! check takes the service specs as they will be stored, and asks the nodes which image each new name refers to.
 
 use std::collections::{BTreeMap, BTreeSet};
 

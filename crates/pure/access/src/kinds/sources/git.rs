@@ -1,4 +1,5 @@
-//! The rules of deploys from git: who may read which repository, and in whose role a followed branch is deployed.
+//! The rules for deploys from git: who may read which repository, and with whose permissions skep automatically deploys
+//! the new commits of a branch.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,5 @@
-//! Admits a deploy: turns the stack that the Compose files describe into a new revision.
+//! Admits a deploy: turns the stack that the Compose files describe into a new *revision*, which is a stored version of
+//! the specs of all the stack's services.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Optimistic locking between users and the leader, so that neither overwrites the other's changes to a stack's
 //! services.
 //!
-//! Both include the stack's resource in their writes. So the later of two concurrent writes is refused, and is decided
-//! again.
+//! Every such write, by a user or by the leader, also includes the stack's own record in the store. So the later of two
+//! concurrent writes is refused, and is then computed again from the new state.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Pins the images of each service of a deploy. A tag keeps its pin until the file changes it, or the user asks.
+//! Pins the images of each service in a deploy to their digests. A tag keeps its digest until the Compose file names
+//! another tag, or until the user asks for a newer image.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
-//! Keeps the labels for domains and schedules that a user set by hand through later deploys. Like a replica count from
-//! `docker service scale`, such a label stays until the Compose file changes it.
+//! Makes a deploy keep the labels for routing and scheduling, such as `skep.http` and `skep.cron`, that a user has
+//! set on a service by hand.
+//!
+//! Such a label stays until the Compose file changes it, like a replica count from `docker service scale`.
 
 use std::collections::BTreeMap;
 

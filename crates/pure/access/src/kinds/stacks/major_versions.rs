@@ -1,4 +1,5 @@
-//! Finds the databases whose new image cannot read their files, and plans the move of their data (ADR 0058).
+//! Finds the databases that a deploy moves to a major version which cannot read the existing data files. Plans the
+//! conversion of that data (ADR 0058).
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,12 @@
 //! Admits deploys, rollbacks and removals of stacks, and new versions of secrets and configs (ADR 0032).
 //!
-//! The leader writes a service's spec if, and only if, it differs from the wanted revision's. So every decision is made
-//! here: pins ([`images`]), versions ([`uploads`]), and which tasks run again ([`reruns`]). All checks pass before the
-//! first write. [`steps`] then cuts the writes into batches, and the last one makes the revision wanted.
+//! A deploy stores a *revision*, which has the specs of all the stack's services. The leader decides nothing about a
+//! spec: it just copies the spec from the stack's wanted revision to the service if the two differ. So every decision
+//! is made here: the digests of images ([`images`]), the versions of secrets and configs ([`uploads`]), and which tasks
+//! run again ([`reruns`]).
+//!
+//! All checks pass before the first write. [`steps`] then splits the writes into batches. The last batch marks the new
+//! revision as the wanted revision.
 //!
 //! Read first: [`deploy`].
 

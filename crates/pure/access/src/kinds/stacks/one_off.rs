@@ -2,7 +2,8 @@
 //! data (ADR 0050).
 //!
 //! The run has the service's privileges, because whoever may start it may also open a shell in the service's tasks. An
-//! operator's command and variables must not add a privilege.
+//! operator (a user who is limited to some stacks) must not gain a further privilege through the run's command or
+//! variables.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Stops the services of an idle preview, and starts them again. The leader decides when.
+//! Stops the services of an idle preview (a disposable copy of a stack), and starts the services again. The leader
+//! decides when to do so.
 
 use skep_model::deploys::stack::chores::ServiceStop;
 use skep_model::deploys::stack::previews::Preview;

@@ -1,7 +1,8 @@
-//! Admits a one-off run (`skep run`) that needs the project's files, because the service is in a profile or has a new
-//! build (ADR 0050).
+//! Admits a one-off run (`skep run`) of a service that is not deployed in the requested form, because the service is in
+//! a Compose profile or has a new build (ADR 0050).
 //!
-//! The services are authorized as in a deploy, but no revision is made, and no deployed service may notice the run.
+//! Such a run needs the project's files. The project's services are authorized as in a deploy, but the stack gets no
+//! new revision, and the run must not affect any deployed service.
 
 use skep_model::ServiceId;
 use skep_model::containers::shipped::{Archive, Shipped};

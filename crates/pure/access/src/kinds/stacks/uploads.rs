@@ -1,5 +1,5 @@
-//! Finds or creates a stack's networks, and the versions of its secrets, configs and shipped files. They exist before
-//! the revision that names them.
+//! Finds or creates the objects that a deploy needs: networks, and versions of secrets, configs and mounted project
+//! files. They are stored before the stack's new revision, which refers to them.
 
 use std::collections::BTreeSet;
 

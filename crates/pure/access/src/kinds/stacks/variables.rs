@@ -1,5 +1,5 @@
-//! Changes the variables that the swarm stores for a stack (ADR 0051). Such a change deploys nothing else, and runs no
-//! job.
+//! Changes the variables that the swarm stores for a stack's Compose files (ADR 0051). Such a change updates only the
+//! services that the new values affect, and runs no job.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
-//! Finds the snapshots for a rollback that also restores data. They are in the backup that a later deploy took before
-//! it changed the data of the wanted revision (ADR 0043).
+//! Finds the backup snapshots for a rollback that restores a stack's data as well as its services (ADR 0043).
+//!
+//! A rollback returns to an old revision of the stack. The right snapshots were taken by a later deploy, before that
+//! deploy changed the old revision's data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Refuses a deploy if a plain container (`docker run`) writes to the data of its services, because the new tasks would
-//! wait for that container (ADR 0022).
+//! Refuses a deploy if a standalone container (`docker run`) is writing to the data of the stack's services. The new
+//! tasks would have to wait until that container stops (ADR 0022).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Lists the earlier states to which a volume can return: kept copies, standbys and backup snapshots (ADR 0057).
+//! Lists the earlier states to which a volume can return: replaced data that a node still keeps, standby copies on
+//! other nodes, and backup snapshots (ADR 0057).
 //!
 //! Every command that brings old data back reads this list, so that no command skips a newer state without saying so.
 

@@ -1,4 +1,5 @@
-//! The rules for volumes: moves, copies, earlier states, and the check that keeps a write from costing data.
+//! The admission rules for volumes: moving them, replicating them, and returning them to an earlier state. The checks
+//! that keep any write from losing data are here too.
 
 pub(crate) mod data_rules;
 pub(crate) mod earlier_states;

@@ -1,5 +1,8 @@
-//! Checks commands on a replicated volume, such as a promotion, so that they discard no write that the volume's two
-//! copies would have kept (ADR 0054).
+//! Safety checks for commands that could lose writes to a replicated volume, which has a copy on each of two nodes
+//! (ADR 0054).
+//!
+//! The commands are: making one of the two copies the live copy, removing a node that holds a copy, and demoting a
+//! manager that the failover depends on.
 
 use skep_model::NodeId;
 use skep_model::data::volume::replication::labels::COPIES_LABEL;

@@ -1,7 +1,7 @@
 //! Checks the labels that ask for a replicated volume with two copies (ADR 0054).
 //!
-//! Only a new request for two copies can be refused, so that a service can always be deployed again, whatever has
-//! happened to the hosts.
+//! The checks apply only when a service newly asks for two copies. So a service that already has these labels can
+//! always be deployed again, even after hosts have failed.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Queries about a volume and its nodes that several admission checks share, such as whether the node with the data is
-//! up.
+//! Helpers that several admission checks share. They look up facts about a volume, such as whether the node that holds
+//! the volume's data is up.
 
 use skep_model::NodeId;
 use skep_model::data::seed::{Survey, SurveyQuery};

@@ -1,4 +1,5 @@
-//! Admits the commands that move a volume, promote one of its copies, or give its data up (ADR 0027).
+//! Admits the commands that move a volume to another node, make one of the volume's copies the live copy, or abandon
+//! the volume's data (ADR 0027).
 //!
 //! The warnings in each reply say what happens to which copy, so that a client can show them before it asks for
 //! confirmation.

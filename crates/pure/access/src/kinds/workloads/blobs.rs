@@ -1,4 +1,4 @@
-//! Creates, updates and removes secrets and configs, as Docker's API asks for it.
+//! Admits the Docker API's requests to create, update and remove secrets and configs.
 
 use skep_model::containers::secret::{SecretBytes, VersionOrigin};
 use skep_model::deploys::validate;

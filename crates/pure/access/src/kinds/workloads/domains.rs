@@ -1,4 +1,5 @@
-//! Refuses a route that would take requests from another stack. A clash that exists already may stay.
+//! Refuses a service whose routes in skep's reverse proxy would take requests away from a service of another stack. An
+//! update is still accepted if the service had the same conflict before.
 
 use skep_model::STACK_LABEL;
 use skep_model::deploys::stack::Stack;

@@ -1,6 +1,7 @@
-//! Refuses a service whose labels define a password, an allow-list or a forward-auth, but still leave its site open.
+//! Refuses a service whose reverse proxy labels define a protection (a password, an allow-list or forward
+//! authentication) but still let requests reach the service without it.
 //!
-//! A service that already runs like this only gets a warning, so that it can still be scaled and updated.
+//! A service that already runs with such a gap only gets a warning, so that it can still be scaled and updated.
 
 use std::collections::BTreeMap;
 

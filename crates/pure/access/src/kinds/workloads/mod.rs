@@ -1,4 +1,5 @@
-//! The rules for services, pods and Kubernetes objects, and for their secrets, configs, routes and rollbacks.
+//! The admission checks for writes to services, pods and Kubernetes objects, and to their secrets, configs, routes and
+//! rollbacks.
 
 pub(crate) mod automation;
 pub(crate) mod blobs;

@@ -1,4 +1,7 @@
-//! Admits a write through the Kubernetes API. A namespace counts as a stack, so its services get an operator's checks.
+//! Admits a write through the Kubernetes API.
+//!
+//! A namespace counts as a stack. Unless the caller is an admin, the swarm services that result from the write are
+//! checked by the rules for operators, the users who are limited to some stacks.
 
 use skep_model::admin::access::Role;
 use skep_model::deploys::stack::Stack;

@@ -1,4 +1,5 @@
-//! Compiles a service's labels into its pod, and checks every container of it (ADR 0040).
+//! Builds a service's pod (a task with several containers) from the service's labels, and checks every container in the
+//! pod (ADR 0040).
 
 use skep_model::STACK_LABEL;
 use skep_model::deploys::automation::cron::is_one_off;

@@ -1,5 +1,7 @@
-//! Records whether an admin or an operator set a service's failure action to `rollback`. An automatic rollback is later
-//! checked with that role's rights.
+//! Records in a service's spec whether an admin or an operator (a user who is limited to some stacks) set
+//! `--update-failure-action` to `rollback`.
+//!
+//! An automatic rollback is later checked with the rights of that role.
 
 use skep_model::admin::access::Role;
 use skep_model::services::service::{Chooser, FailureAction, ServiceSpec, UpdateConfig};

@@ -1,7 +1,8 @@
 //! Returns a service to its previous spec, on request or after a failed update.
 //!
-//! The previous spec may have a privilege that an admin has just taken away. So a rollback is checked like an update
-//! to that spec, with the rights of whoever asked for it or chose it as the failure action.
+//! The previous spec may have a privilege that an admin has just taken away. So a rollback is checked like an update to
+//! that spec. A requested rollback is checked with the caller's rights. An automatic rollback is checked with the
+//! rights of whoever set the service's failure action to `rollback`.
 
 use std::collections::BTreeSet;
 

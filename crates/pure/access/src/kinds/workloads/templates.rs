@@ -1,7 +1,7 @@
-//! Updates the pods that use a template service when that service changes.
+//! When a template service changes, updates the services that use the template.
 //!
-//! A template service defines a container that runs in the pods of other services. The updates are in the same batch,
-//! and are checked with the caller's rights.
+//! A template service defines a container that runs in the pods of other services. These services are updated in the
+//! same atomic write as the template, and their updates are checked with the caller's rights.
 
 use skep_model::deploys::automation::cron::is_one_off;
 use skep_model::services::pod::labels::PodLabels;

@@ -1,4 +1,5 @@
-//! Tests of the state machine that receives a volume in a move. The tests supply every event themselves.
+//! Tests of the state machine by which a host receives a volume that moves from another node. No data is copied: the
+//! tests feed the machine events by hand.
 
 use super::*;
 

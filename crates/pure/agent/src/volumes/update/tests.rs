@@ -1,4 +1,5 @@
-//! Tests of the state machine that updates standby copies. The tests supply the events, one second apart.
+//! Tests of the state machine that updates the spare (standby) copies of volumes on a second host. The tests feed the
+//! machine events by hand, one second apart.
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Runs a Kubernetes Job, or the runs of a `CronJob`.
 //!
-//! While a job runs, its successes and failures are counted from its tasks, so even tasks that a user has deleted stay
-//! in the store. When the job has ended, the counts are kept in its record.
+//! While a job runs, its successes and failures are counted from its tasks. These tasks therefore stay in the store,
+//! even if a user deletes their pods. When the job has ended, the counts are kept in the job's stored record.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The orchestrators for Kubernetes workloads. They take the place of Docker's restart policy and rolling update.
 //!
-//! [`replicas`] handles Deployments, [`ordinals`] `StatefulSets` and [`daemons`] `DaemonSets`, and [`rollout`] records
-//! their progress. [`jobs`] runs pods to completion, and [`orphans`] handles the pods of deleted workloads. Slots,
-//! fencing and schedules work as for all other services.
+//! [`replicas`] handles Deployments, [`ordinals`] handles `StatefulSets`, and [`daemons`] handles `DaemonSets`.
+//! [`rollout`] records the progress of all three. [`jobs`] runs pods to completion, and [`orphans`] handles the pods of
+//! deleted workloads. Slots, fencing and schedules work as for all other services.
 
 mod daemons;
 mod failures;

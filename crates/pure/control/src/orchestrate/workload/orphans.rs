@@ -1,5 +1,7 @@
-//! Handles the pods that outlive their deleted workload. They keep running in the workload's service, so that no other
-//! pod takes their names or storage, but they are not replaced when they end.
+//! Handles the pods that outlive their deleted Kubernetes workload.
+//!
+//! These pods keep running as tasks of the workload's service, so that no other pod takes their names or storage. They
+//! are not replaced when they end.
 
 use skep_model::kubernetes::workload::Remains;
 use skep_model::services::service::Service;

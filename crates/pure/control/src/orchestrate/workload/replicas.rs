@@ -1,7 +1,7 @@
 //! The orchestrator for interchangeable pods, such as a Deployment's pods.
 //!
-//! A rollout keeps two bounds: it wants at most `replicas + surge` pods, and it stops no pod that is needed to have
-//! `replicas - unavailable` pods available. So the rollout of a bad template stalls.
+//! A rollout keeps two bounds: at most `replicas + surge` pods are wanted at a time, and an available pod is stopped
+//! only if `replicas - unavailable` pods remain available. So a rollout stalls if its new pods never become available.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! Records how far a rollout is: in the workload's progress for kubectl, and as an update's status for Docker.
+//! Records the progress of a Kubernetes workload's rollout in two forms: as the workload's status for kubectl, and as a
+//! service's update status for Docker's clients.
 
 use skep_model::Timestamp;
 use skep_model::kubernetes::workload::{RolloutPhase, RolloutRules, WorkloadProgress};

@@ -1,4 +1,5 @@
-//! Reads the hosts' reports: which nodes have an image, and which must get a copy.
+//! Finds out from the hosts' reports which nodes have an image, and which nodes must get a copy because the image is in
+//! no registry.
 
 use std::collections::BTreeMap;
 

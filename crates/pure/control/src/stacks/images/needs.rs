@@ -1,7 +1,9 @@
-//! Finds the nodes that must fetch an image for a revision: those that run a changed service, or are likely to.
+//! Finds the nodes that must fetch an image before a deploy: the nodes that run a changed service, and the nodes that
+//! the scheduler is likely to choose for it.
 //!
-//! A wrong guess costs time only, because a task's node pulls what it lacks. The guess must hold still, though, or long
-//! pulls would be given up. So it ignores tasks that are newer than the revision.
+//! A wrong guess only costs time, because a node pulls a missing image when it gets the task. But the guess must stay
+//! the same during the deploy, or long pulls would be cancelled. So the guess ignores tasks that are newer than the
+//! deploy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Tests of automatic image updates. The tests stand in for the registry and for the leader's loop.
+//! Tests of automatic image updates. There is no registry and no running leader here: the tests supply the registry's
+//! answers and carry out each step by hand.
 
 use super::*;
 use crate::automation::images::{Found, Step, after_look, after_outage, content, is_news, next};

@@ -1,5 +1,5 @@
-//! Keeps each volume's backup history, including its schedule, in line with the volume's labels and with the backup
-//! target.
+//! Updates each volume's backup record, which has the schedule and the past results, when the volume's labels or the
+//! swarm's backup target change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Editable copies of the volumes' backup histories, in which one decision of the leader records the results of backup
-//! runs.
+//! Records the results of backups in each volume's backup history. The leader edits working copies of these histories
+//! during one reconciliation pass.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

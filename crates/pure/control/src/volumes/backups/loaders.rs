@@ -1,5 +1,5 @@
-//! Runs a temporary database service for each restore that loads a dump, until the host has finished that restore job
-//! (ADR 0043).
+//! Runs a temporary database server, as a service, for each restore of a database dump (ADR 0043). The service loads
+//! the dump, and is removed when the host has finished the restore.
 
 use std::collections::BTreeSet;
 

@@ -6,8 +6,8 @@
 //!   a user's command ----/
 //! ```
 //!
-//! A volume is in one run at a time, and runs begin in the order in which they were made. `job_orders`, beside this
-//! module, tells the hosts.
+//! A volume takes part in one run at a time, and runs begin in the order in which they were created. The sibling module
+//! `job_orders` tells each host its part of a run.
 
 mod follow;
 mod histories;

@@ -1,4 +1,5 @@
-//! Drives the recovery of a lost swarm: starts a restore for each step, and retries a step that has failed.
+//! Drives the recovery of a lost swarm from its backups. The recovery is a list of steps. This module starts a restore
+//! for each step, and retries a step that has failed.
 //!
 //! The progress is stored, so a restart of the daemon repeats only the steps that were under way.
 

@@ -1,8 +1,9 @@
-//! Finds the volumes whose last backup is of an earlier release of their application.
+//! Finds the volumes whose application has been updated since the volume's last backup.
 //!
-//! A recovery combines the last saved swarm state with each volume's last snapshot. If the state had a newer release
-//! than the snapshot, the release's migration would count as done, and the new code would meet the old schema. So the
-//! state is saved only together with a new backup of such volumes.
+//! A disaster recovery combines the last backup of the swarm's state with the last backup of each volume. Suppose that
+//! the state has a newer release of the application than the volume's backup. The release's database migration then
+//! counts as done, and the new code meets the old schema. To prevent this, the swarm's state is backed up only together
+//! with these volumes.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Editable copies of the backup and restore runs, and of the other records that the leader reads and changes while it
-//! decides about them.
+//! The working data of one pass in which the leader decides about backups and restores. It has editable copies of the
+//! operations (*runs*), and the other records that the pass reads or changes.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Starts replication from a block copy that the volume's record does not list. A user or a conversion may have chosen
-//! that copy as the data, or it may be newer than a restored swarm state.
+//! Starts replication from a copy of a volume that exists on a host but is missing from the volume's record.
+//!
+//! This happens when a user has chosen that copy as the data, or when a conversion to a replicated volume has made the
+//! copy. It also happens when the swarm's state was restored from a backup that is older than the copy.
 //!
 //! The module also finds a copy again after its host has left and rejoined the swarm.
 

@@ -1,17 +1,19 @@
-//! Chooses which copy of a replicated volume continues after a failure. Timeouts decide only between copies that both
-//! have every write.
+//! Chooses which of a replicated volume's two copies continues after a failure. The choice may rest on a mere timeout
+//! only if both copies have every write.
 //!
-//! A report counts if the host has disconnected in this epoch. From then on nothing reaches its disk but through
-//! itself, so the report stays true.
+//! The *home* is the copy that the tasks use, and the *second* is its mirror. A host's report counts only if the host
+//! has obeyed the leader's latest order and disconnected from the other host. From then on the other host cannot change
+//! this copy, so the report stays true.
 //!
 //! A copy is *unbroken* if its disk has been attached ever since the copies were last allowed to connect.
 //!
-//! - An unbroken home has every write, because each went through it.
-//! - An unbroken second that was in sync has every write too. The home freezes when it loses such a peer, and only the
-//!   phase `Alone` thaws it. But DRBD drops a failed disk and goes on without asking anybody, on either side. So a
-//!   copy that was attached again proves nothing, even if it is whole.
-//! - A copy that is behind has begun to catch up from the other, so the other has every write.
-//! - Otherwise both must be there, and DRBD compares their generations.
+//! - An unbroken home has every write, because each write went through the home.
+//! - An unbroken second that was in sync has every write too. The reason is that the home freezes its writes when it
+//!   loses a second that is in sync. The writes resume only when the leader orders the phase `Alone`.
+//! - A copy whose disk was attached again may have missed writes, even if the copy is consistent. The reason is that
+//!   DRBD, on either side, drops a failed disk and continues without asking the leader.
+//! - A copy that is behind has begun to catch up from the other copy, so the other copy has every write.
+//! - In all other cases both copies must be available, and DRBD compares their data generations.
 
 use skep_model::data::volume::replication::{BlockCopy, DiskState, Pair, PeerLink};
 

@@ -1,6 +1,6 @@
 //! Converts a volume from a folder to a replicated block device, and back.
 //!
-//! The volume's node copies the files as in a move: most of them while the tasks run, and the rest while the tasks are
+//! The volume's node copies most of the files while the volume's tasks run, and the rest while the tasks are
 //! stopped. One change in the store then makes the new copy the volume's data.
 
 use skep_access::block_copies::unfit_for_copies;

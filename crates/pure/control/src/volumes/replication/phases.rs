@@ -1,8 +1,9 @@
-//! The state machine of a replicated volume's two copies.
+//! The state machine with which the leader connects a replicated volume's two copies, keeps them in sync, and
+//! disconnects them after a failure.
 //!
 //! ```text
 //!   Alone --> CatchingUp --> InSync <--> Growing, HandingOver
-//!     ^           ^            | any failure, in any phase with a link
+//!     ^           ^            | any failure, in any phase with a DRBD connection
 //!     |       Comparing        v
 //!     +-----------+------ Separating
 //! ```

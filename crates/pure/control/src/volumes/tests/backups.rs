@@ -1,4 +1,4 @@
-//! Tests of backups: their schedules, their stages, and the maintenance of repositories.
+//! Tests of backups: their schedules, their stages, and the maintenance of the repositories that store them.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Tests of volume moves: the data follows its tasks, and after any failure one complete copy is in use.
+//! Tests of moving a volume to another node: the data moves when its tasks must move, and after any failure one
+//! complete copy is in use.
 
 use skep_model::STACK_LABEL;
 use skep_model::data::volume::{Home, HostVolumes, Origin};

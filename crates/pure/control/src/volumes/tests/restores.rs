@@ -1,4 +1,5 @@
-//! Tests of restores: in place, on another node, and before the first deploy.
+//! Tests of restoring a volume from a backup: on the volume's own node, on another node, and before the volume's
+//! service is deployed.
 
 use skep_model::data::backup::{BackupRun, Job, JobResult, JobState, Restoration, Work};
 use skep_model::data::volume::SetAsideCopy;

@@ -1,4 +1,4 @@
-//! Tests that no task starts empty, or on an older copy, while a node has its data.
+//! Tests that a task never starts on an empty or outdated volume or bind mount while another node has the current data.
 
 use skep_model::data::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL};
 use skep_model::data::volume::search::SearchOutcome;

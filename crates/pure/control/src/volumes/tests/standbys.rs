@@ -1,4 +1,5 @@
-//! Tests of standby copies: the choice of their node, and their automatic promotion.
+//! Tests of a volume's standby, a periodically updated copy on a second node: how that node is chosen, and when the
+//! standby automatically replaces the volume.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Compiles the spec of a cert-manager Certificate to the request that the leader signs or orders.
+//! Compiles the spec of a cert-manager Certificate to a `CertificateRequest`, which tells the swarm's leader what
+//! certificate to issue.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

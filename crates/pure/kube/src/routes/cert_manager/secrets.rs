@@ -1,4 +1,5 @@
-//! Stores the request of a cert-manager Certificate, and writes the issued certificate to the Certificate's Secret.
+//! Stores a cert-manager Certificate as a request to the swarm's leader. Once the leader has issued the certificate,
+//! this module writes it to the Secret that the Certificate names.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! DestinationRule: the subsets of a Service's pods, and whether calls to it get mutual TLS.
+//! Istio's kind `DestinationRule`. It defines named subsets of a Service's pods, and says whether requests to the
+//! Service use mutual TLS.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Istio's kind Gateway. A Gateway starts no process here: its servers select ports and host names of skep's proxy.
+//! Istio's kind Gateway. skep starts no process for a Gateway. The Gateway's `servers` select ports and host names of
+//! skep's built-in proxy.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! VirtualService: the routes of calls to Services, and of requests that come through Gateways.
+//! Istio's kind `VirtualService`. It routes the requests that pods send to a Service, and the requests that enter the
+//! swarm through an Istio Gateway.
 
 use std::collections::BTreeSet;
 

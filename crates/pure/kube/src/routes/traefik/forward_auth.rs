@@ -1,4 +1,5 @@
-//! Decides whether the address of a `forwardAuth` is a Service or a host outside the swarm.
+//! Traefik's middleware `forwardAuth` has the URL of an authentication server. This module decides whether that URL
+//! names a Kubernetes Service or a host outside the swarm.
 
 use serde_json::Value;
 use skep_model::kubernetes::ObjectName;

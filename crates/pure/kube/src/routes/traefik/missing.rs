@@ -1,4 +1,5 @@
-//! Finds the objects that routes name and that do not exist.
+//! Finds references from a route to Traefik objects that do not exist, such as a missing Middleware, so that the user
+//! can be warned.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Tests of Traefik's kinds: usual objects compile, unsupported options are refused, and a route stays closed while its
-//! middleware is missing.
+//! Tests of Traefik's kinds: typical objects compile, unsupported options are refused, and a route lets no request
+//! through while its middleware is missing.
 
 use serde_json::{Value, json};
 use skep_control::routing::Routing;

@@ -1,5 +1,7 @@
-//! Builds the command of a database dump hook, and checks its output. A hook can fail and still exit with 0, for
-//! example in a pipe, and its output must then not count as a backup.
+//! Wraps a backup hook in a shell command, and checks the hook's output. A backup hook is a user's command whose
+//! output, such as a database dump, is stored as the backup.
+//!
+//! A hook can fail and still exit with 0, for example in a pipe. Its output must then not count as a backup.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! The record of one volume's backups, or of those of the swarm's state.
+//! The record of past backups. Each volume has one such record, and the swarm's state has one too.
 
 use std::time::Duration;
 

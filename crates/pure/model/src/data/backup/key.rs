@@ -1,5 +1,7 @@
-//! The recovery key of a backup target, the repository passwords derived from it, and a string type that keeps
-//! credentials out of logs.
+//! The keys that encrypt backups. Each backup target, such as an S3 bucket, has one *recovery key*, from which the
+//! passwords of its restic repositories are derived.
+//!
+//! The module also has a string type that keeps credentials out of logs.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! The order by which the leader tells one host its jobs in a backup or restore run.
+//! The message in which the leader tells one host its part of a backup or restore: one job for each volume.
 
 use std::collections::BTreeMap;
 

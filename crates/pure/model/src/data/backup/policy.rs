@@ -1,4 +1,4 @@
-//! Reads the labels that say when and how a volume is backed up, and whether it has a standby.
+//! Reads the labels that say when and how a volume is backed up, and whether a second node keeps a standby copy of it.
 //!
 //! Each label may be on the volume or on a service that writes to it. The label on the volume takes precedence.
 

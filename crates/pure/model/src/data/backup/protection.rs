@@ -1,7 +1,9 @@
-//! The stored part of a volume's backup policy, which stays in force when the labels disappear. That happens when a
-//! deploy drops them, when the service is removed, or between two runs of a job.
+//! A stored copy of the settings in a volume's backup labels, such as the schedule. With this copy, backups continue
+//! when the labels are gone.
 //!
-//! The backup method is not stored, because it depends on the program that runs.
+//! The labels are gone when a deploy drops them, when the service is removed, or between two runs of a job.
+//!
+//! The backup method is not stored, because the method depends on the program that currently uses the volume.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The record of a swarm that was restored from a backup (ADR 0043).
+//! The record that a swarm keeps when it is restored from a backup: which backup it came from, and how far the restore
+//! of its data has got (ADR 0043).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The backup that a deploy takes before it can change data (ADR 0043).
+//! The record of the backup that is taken automatically before a deploy that could change the data in volumes, such as
+//! a deploy with a database migration (ADR 0043).
 
 use std::collections::BTreeMap;
 

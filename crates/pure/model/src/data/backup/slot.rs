@@ -1,5 +1,5 @@
-//! Tells the swarm's first backup target from its second. Each target gets its own backups, so that neither depends on
-//! the other.
+//! Identifies one of the swarm's two backup targets: the first or the second. Each target gets its own backups, so that
+//! neither target depends on the other.
 
 use serde::{Deserialize, Serialize};
 

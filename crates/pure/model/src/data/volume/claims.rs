@@ -1,7 +1,8 @@
-//! Kubernetes' PersistentVolumeClaims.
+//! The compiled form of a Kubernetes `PersistentVolumeClaim`.
 //!
-//! A pod's template mounts the volume that is named after the claim, whatever the claim is bound to. So a claim can be
-//! made or bound after its pods. A host gets the task with the mount that [`VolumeClaim::bind`] makes of it.
+//! A pod's template always mounts a volume that is named after the claim, regardless of the storage that the claim is
+//! bound to. So a claim can be created or bound later than its pods. Before a host is told to run the pod,
+//! [`VolumeClaim::bind`] turns that mount into a mount of the bound storage.
 
 use serde::{Deserialize, Serialize};
 

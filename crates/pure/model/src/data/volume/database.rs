@@ -1,7 +1,8 @@
 //! Recognises the common database servers in a service's spec.
 //!
-//! Databases need stricter rules: two servers must never share their files, and a server that finds no files starts
-//! empty without an error. A server that is not recognised gets the rules for any other writer.
+//! The volumes of databases need stricter rules than other volumes. Two servers must never share their files, and a
+//! server that finds no files starts an empty database without an error. A server that is not recognised is treated
+//! like any other program that writes to a volume.
 
 mod commands;
 mod servers;

@@ -1,4 +1,5 @@
-//! Names the data that the swarm loses with a node, for `docker node rm` and `docker swarm leave`.
+//! Builds the error with which `docker node rm` and `docker swarm leave` refuse to drop a node that holds data. The
+//! error lists the node's volumes and bind-mounted folders.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The leader's order to one host about one volume. Orders are part of the host's assignments.
+//! The message in which the leader tells one host what to do with one volume, such as to keep it or to fetch it from
+//! another node. The leader sends these messages together with the host's tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The leader's question which nodes have files in a volume or a folder, and their answers (ADR 0027).
+//! The messages of a search for data (ADR 0027): the leader asks the nodes whether they have files in a volume or a
+//! host folder, and each node answers.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! Tells whether two services are one server under two names, as after a service was renamed in its file (ADR 0022).
+//! Tells whether two services are the same server under two names, as happens when a service is renamed in its Compose
+//! file (ADR 0022).
 //!
-//! Different programs may share data, such as an application and its worker. Two services that run the same program on
-//! the same data are in effect replicas.
+//! Different programs may share data, such as an application and its worker. But two services that run the same program
+//! on the same data are in effect two replicas of one service.
 
 use super::database;
 use super::writers::Program;

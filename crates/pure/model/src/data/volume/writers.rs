@@ -1,7 +1,8 @@
-//! Decides whether a plain container (`docker run`) and a task may write to the same data (ADR 0022).
+//! Decides whether a standalone container (`docker run`) and a task may write to the same data (ADR 0022).
 //!
-//! A *tool*, such as `tar` or a shell, may write beside the task. A second *server* may not. [`PlainWriter::clash`]
-//! makes this distinction for the engine, the agent, `explain` and deploys.
+//! A container that runs a *tool*, such as `tar` or a shell, may write while the task runs. A container that runs a
+//! second *server* may not. [`PlainWriter::clash`] makes this distinction in one place, for the start of containers and
+//! of tasks, for `skep explain` and for deploys.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Canaries: extra tasks of a new template, whose errors are compared with those of the old tasks.
+//! The settings and state of a canary: extra tasks that run a service's new version and get a share of its requests.
+//! Their error rate is compared with that of the old tasks.
 
 use std::time::Duration;
 

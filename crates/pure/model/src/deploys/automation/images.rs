@@ -1,4 +1,4 @@
-//! The policy and state of automatic image updates, by which a service follows newer images in its registry.
+//! The policy and state of automatic image updates, which update a service when its registry has a newer image.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Translates the labels of the tools that people run beside Docker Swarm into skep's own.
+//! Translates the labels of third-party tools for Docker Swarm, such as schedulers and image updaters, into skep's own
+//! automation labels.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Reads the labels of automation. An error names the label and its right form.
+//! Reads the service labels that configure automation, such as autoscaling. The error for an invalid value names the
+//! label and the expected form.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

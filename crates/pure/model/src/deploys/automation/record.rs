@@ -1,4 +1,5 @@
-//! The state of one service's automation. It is kept beside the spec, so deploys and rollbacks leave it alone.
+//! The state of one service's automation, such as autoscaling. This state is stored apart from the service's spec, so
+//! deploys and rollbacks do not change the state.
 
 use std::collections::BTreeMap;
 

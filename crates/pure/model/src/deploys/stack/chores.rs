@@ -1,4 +1,5 @@
-//! The state behind `skep stop`, `run` and `pull` (ADR 0050). None of it is part of a spec or a revision.
+//! The stored state of the commands `skep stop`, `skep run` and `skep pull` (ADR 0050). This state is not part of a
+//! service's spec or of a stack's revision.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

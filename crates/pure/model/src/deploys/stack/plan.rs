@@ -1,4 +1,5 @@
-//! The plan of a deploy: what it will do to each service. It shows no value of a variable, secret, label or command.
+//! The plan of a deploy, which tells the user what the deploy will do to each service. The plan never contains the
+//! value of a variable, secret, label or command.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
-//! The variables that the swarm stores for a stack (ADR 0051). They take precedence over the variables in the stack's
-//! files.
+//! The variables, such as passwords, that the swarm stores for a stack's Compose files (ADR 0051). They take precedence
+//! over variables that are set in the stack's own files.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! A service's automation, as commands and the dashboard show it. Times are in RFC 3339, or empty.
+//! The API types that show a service's automatic features, such as schedules and autoscaling, in the CLI and the
+//! dashboard. Times are in RFC 3339, and a missing time is an empty string.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Descriptions of the backup target, of backups and of runs. Times are RFC 3339, and empty if there is none.
+//! Descriptions of the backup target, of backups, and of backup and restore runs, as clients show them. Times are in
+//! RFC 3339, and a missing time is an empty string.
 
 use serde::{Deserialize, Serialize};
 

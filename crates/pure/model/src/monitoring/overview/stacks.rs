@@ -1,5 +1,5 @@
-//! Descriptions of stacks, for the routes below `/skep/stacks` and the overview. Times are RFC 3339, and empty if there
-//! is none. Nothing here has the value of a variable or secret.
+//! Descriptions of stacks, for the API below `/skep/stacks` and for the overview. Times are in RFC 3339, and a missing
+//! time is an empty string. No type here holds the value of a variable or secret.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,6 @@
-//! The states and kinds in the overview's rows. Each is one word in JSON, and a client keeps a word that it does not
-//! know in the variant `Other`.
+//! The enums in the status rows that the CLI and the dashboard show, such as a service's health or a deploy's phase.
+//!
+//! Each value is one word in JSON. A client that receives an unknown word keeps it in the variant `Other`.
 
 use crate::deploys::automation::Feature;
 use crate::deploys::automation::cron::RunState;

@@ -1,5 +1,5 @@
-//! Descriptions of volumes that have a home, for `GET /skep/volumes` and the overview. Times are RFC 3339, and empty if
-//! there is none.
+//! Descriptions of the volumes whose node the swarm tracks, for `GET /skep/volumes` and the overview. Times are in RFC
+//! 3339, and a missing time is an empty string.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Validation of the settings that Docker's services lack. The engine checks its limits again, on the task's host.
+//! Validates the Compose settings that Docker's services lack. The container engine on the task's host checks the
+//! resource limits among these settings again.
 
 use super::{Extras, RUNTIMES};
 use crate::containers::user_namespace;

@@ -1,5 +1,7 @@
-//! Compares the task template that `docker stack deploy` made from a file with the template that skep makes from the
-//! same file. If they are alike, running tasks need no restart.
+//! Compares the task template that `docker stack deploy` made from a Compose file with the template that skep makes
+//! from the same file.
+//!
+//! If the two are equivalent, skep can take over the service without restarting its tasks.
 
 use crate::services::task::{BindOptions, FileTarget, RestartCondition, RestartPolicy, TaskSpec, VolumeOptions};
 

@@ -1,6 +1,8 @@
-//! Preserves a service's Compose-only settings when a Docker client, which does not know them, updates the service.
+//! Preserves a service's Compose-only settings when a Docker client updates the service. Docker's clients do not know
+//! these settings, and would drop them.
 //!
-//! It also keeps these settings from restarting tasks that `docker stack deploy` has made.
+//! The module also handles a skep deploy of a service that `docker stack deploy` created. If the deploy only adds
+//! Compose's defaults, the service keeps its task template, so its tasks do not restart.
 
 use std::mem::take;
 

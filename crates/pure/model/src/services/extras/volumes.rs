@@ -1,5 +1,7 @@
-//! Gives names to the anonymous volumes of a Compose service. Docker Compose keeps their data across updates, but a
-//! swarm task loses them when it ends. With a name, they last like any other volume.
+//! Gives names to the anonymous volumes of a Compose service, so that these volumes last like any named volume.
+//!
+//! Docker Compose keeps the data of anonymous volumes across updates, but a Swarm task loses its anonymous volumes when
+//! the task ends.
 
 use crate::path::clean;
 use crate::services::pod::labels::SHARE;

@@ -1,4 +1,5 @@
-//! Checks that the containers of a pod fit together.
+//! Validates a pod, which is a task with several containers. For example, the containers need unique names and a
+//! possible start order.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Reads the labels `skep.probe.KIND` and `skep.probe.KIND.timing`.
+//! Reads the service labels that define a container's probes: `skep.probe.KIND` and `skep.probe.KIND.timing`, where
+//! `KIND` is `startup`, `readiness` or `liveness`.
 
 use std::time::Duration;
 

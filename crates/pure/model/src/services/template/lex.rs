@@ -1,4 +1,4 @@
-//! Splits a template into pieces: literal text, and the words of each action.
+//! The lexer for Go templates: splits a template into literal text and the tokens of each `{{ … }}` action.
 
 use super::Result;
 

@@ -1,4 +1,5 @@
-//! Tests of the status rows and alerts of backups and standbys. The leader's real decisions produce the states.
+//! Tests of the status output and the alerts for volumes' backups and standby copies. The tests produce the states of
+//! the volumes by running the leader's real logic.
 
 use skep_model::data::backup::{
     BackupRun, BackupTarget, Consistency, Details, JobProgress, JobResult, JobState, RecoveryKey, Retention,

@@ -1,4 +1,5 @@
-//! Requests that wait until every connected host has applied the state at some index of the log.
+//! Lets a caller on the leader wait until every connected host has applied the swarm's state up to a given index of the
+//! Raft log.
 
 use skep_consensus::Notice;
 use skep_control::dispatch::{Confirmation, Sessions};

@@ -1,5 +1,7 @@
-//! The leader's end of one node's session. It holds the stream to the node, and tracks which root certificate, issuer
-//! and gossip key the node has been sent.
+//! The leader's end of its session with one node. It holds the stream of messages to the node.
+//!
+//! It also remembers what the node was last sent: the root CA's certificate, the public key of the CA that signs node
+//! certificates, and the key that encrypts gossip.
 
 use skep_cluster::message::{Down, Trust, Welcome};
 use skep_cluster::transport::pack;

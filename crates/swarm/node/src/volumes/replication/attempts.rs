@@ -1,7 +1,8 @@
 //! The backoff for steps on a replicated volume that fail or have no effect. It also says when such failures count as a
 //! problem.
 //!
-//! Each kind of step is remembered until the copy is in the ordered state, so a cycle of several steps slows down too.
+//! The attempts of each kind of step are remembered until this host's copy of the volume reaches the state that the
+//! leader has ordered. So the backoff also slows down a cycle of several different steps.
 
 use std::mem::discriminant;
 use std::time::{Duration, Instant};

@@ -1,7 +1,9 @@
-//! Takes the steps for one copy of a replicated volume, and updates the copy's note on disk before and after each step.
+//! Takes the steps that bring this host's copy of a replicated volume into the state that the leader has ordered.
 //!
-//! The caller waits for most steps, so it reports nothing between a step's note and its end. A step that may hang or
-//! take long runs beside the caller, which can then still disconnect, thaw or abort.
+//! A small record on disk, the *note*, holds facts about the copy. The note is updated before and after each step.
+//!
+//! The calling loop waits for most steps to end, so it sends no report while such a step is half done. A step that may
+//! hang or take long runs in the background, so that the loop can still disconnect the copy, resume its I/O, or abort.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

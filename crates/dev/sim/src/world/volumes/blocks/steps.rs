@@ -1,8 +1,8 @@
 //! Simulates the daemon's work on replicated volumes: takes the steps that `skep_agent::volumes::replication` decides,
 //! and reports the state of the copies.
 //!
-//! A step is three events: a note on disk before it, its effect, and a note after it. The daemon can die between any
-//! two of them.
+//! A step consists of three events. The daemon updates the copy's metadata on disk, carries out the step, and updates
+//! the metadata again. The daemon can die between any two of these events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;

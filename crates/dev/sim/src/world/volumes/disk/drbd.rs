@@ -1,7 +1,10 @@
-//! A model of one side of DRBD 8.4, the kernel's replication of block devices. It has protocol C, the fencing policy
-//! `resource-and-stonith`, and a helper script that decides nothing.
+//! A model of one of the two hosts of a DRBD 8.4 device. DRBD is the kernel's replication of block devices.
 //!
-//! Each side has its own view of the link and of its peer, which changes only when it hears something or gives up.
+//! The model uses synchronous replication (protocol C) and the fencing policy `resource-and-stonith`. DRBD's fencing
+//! script decides nothing in this model.
+//!
+//! Each host has its own view of the link and of the other host. That view changes only when a message arrives or a
+//! timeout expires.
 
 use std::time::Duration;
 

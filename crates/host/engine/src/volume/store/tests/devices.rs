@@ -1,4 +1,5 @@
-//! Tests of volumes whose files are on a replicated device. A tmpfs stands in for the device.
+//! Tests of volumes whose files are on a DRBD device, which is replicated to another node. A tmpfs stands in for the
+//! device.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,7 @@
-//! Tests of how the volume store treats a service's volumes: marker files, copies that arrive or are set aside, and
-//! seals that keep new writers out.
+//! Tests of how the volume store keeps the data of a service's volumes safe.
+//!
+//! They cover the marker file that says which copy of a volume this host has, copies that arrive from another host, old
+//! data that is set aside instead of deleted, and volumes that are closed to new writers.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,5 @@
-//! Creates the keys of the tunnel between hosts when the setting `network.anywhere` is switched on, and removes them
-//! when it is switched off.
+//! Creates the keys of the encrypted tunnel between hosts when the setting `network.anywhere` is switched on, and
+//! removes them when it is switched off. That setting supports hosts behind NAT.
 
 use skep_model::admin::settings::{NETWORK_ANYWHERE, Settings};
 use skep_model::containers::secret::SecretBytes;

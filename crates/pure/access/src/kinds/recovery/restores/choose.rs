@@ -1,7 +1,7 @@
-//! Chooses the snapshots of a restore from the listings of the repositories.
+//! Chooses the snapshots to restore, from the lists of snapshots in the backup repositories.
 //!
-//! The volumes of one backup were saved at the same moment. A restore in place takes all volumes from one moment, or
-//! none, because a database does not start with its log from another moment.
+//! The volumes of one backup were saved at the same moment. A restore over existing volumes must take all of them from
+//! one such moment, because a database does not start if its data and its log are from different moments.
 
 use std::collections::{BTreeMap, BTreeSet};
 

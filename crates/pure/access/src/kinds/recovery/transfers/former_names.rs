@@ -1,7 +1,7 @@
 //! Keeps services from starting empty under the old name of a renamed volume.
 //!
-//! A volume is renamed only while no service mounts it. Its new record lists its former names, and admission refuses a
-//! spec that mounts a former name, until a volume of that name exists again.
+//! A volume is renamed only while no service mounts it. The record of the renamed volume lists its former names.
+//! Admission refuses a service spec that mounts a former name, until a volume of that name exists again.
 
 use skep_model::Labels;
 use skep_model::data::volume::Volume;

@@ -1,4 +1,5 @@
-//! Decides whether a caller may read or fill a volume, and on which node.
+//! Decides whether a caller may export, import, copy or rename a volume, and on which node the files are read or
+//! written.
 
 use skep_model::data::backup::policy::DEFAULT_MAX_PAUSE;
 use skep_model::data::backup::{BackupRun, Policy, Work};

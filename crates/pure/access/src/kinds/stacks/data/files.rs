@@ -1,5 +1,7 @@
-//! Checks the project files that a deploy would copy into a volume. The user's edits are let in, but nothing may
-//! replace, remove or mix with files that tasks have written.
+//! Checks the files of a Compose project that a deploy would copy into a volume.
+//!
+//! Files that the user has edited are copied, but the deploy must not replace, remove or mix with files that tasks have
+//! written.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Refuses to fill a relative bind mount with the client's files while a node still has the data that
-//! `docker compose up` wrote to that path.
+//! Protects the data that an earlier `docker compose up` left in a relative bind mount on a node. While that data
+//! exists, a deploy may not fill the mount with the client's files.
 
 use skep_model::data::volume::{ComposeFolder, HostVolumes};
 use skep_model::deploys::stack::tree::TreeRequest;

@@ -1,7 +1,8 @@
 //! The rules for copying a project's files into a volume that tasks also write to.
 //!
-//! They decide whether a changed local file is an edit that must reach the volume, or only the trace of a local run or
-//! of another clone. docs/reference/compose.md has these rules as a table.
+//! A file on the client may differ because the user has edited it. Such an edit must reach the volume. A file may also
+//! differ only because the application has run on the client, or because the deploy comes from another git clone. The
+//! rules tell these cases apart. docs/reference/compose.md has the rules as a table.
 
 use std::collections::BTreeSet;
 

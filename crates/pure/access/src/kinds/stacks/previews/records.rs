@@ -1,4 +1,5 @@
-//! Switches the previews of a stack on and off, and keeps one preview for each git branch that matches.
+//! Switches previews on and off for a stack. A preview is a disposable copy of the stack, and each git branch that is
+//! selected for previews gets one.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Adapts the services of a file to a preview, and checks that they reach nothing outside it.
+//! Adapts the services of a Compose file to run in a preview, a disposable copy of a stack. Checks that these services
+//! have no access to anything outside the preview.
 
 use std::collections::BTreeSet;
 

@@ -3,12 +3,12 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | Who writes to each piece of data? | [`writers`] for a second server, [`owners`] for another stack |
-//! | Which data loses its reader? | [`readers`] |
-//! | Whose protection gets weaker? | [`protection`] |
-//! | Which variable loses its value? | [`variables`] |
+//! | Would a second server, or another stack, write to the same data? | [`writers`], [`owners`] |
+//! | Would a path in a container no longer lead to its data? | [`readers`] |
+//! | Would the backup policy of a volume get weaker? | [`protection`] |
+//! | Would an environment variable lose its value? | [`variables`] |
 //!
-//! Only what the write makes worse is refused, so a bad state can always be mended.
+//! A write is refused only if it makes something worse, so a user can always repair a bad state.
 
 mod backing;
 mod comparison;

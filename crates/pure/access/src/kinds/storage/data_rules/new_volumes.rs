@@ -1,5 +1,5 @@
-//! Warns when a deploy starts a volume empty although existing data may have been meant, such as a volume of the same
-//! stack that is no longer mounted.
+//! Warns when a deploy creates an empty volume although the user may have meant to use existing data. An example of
+//! such data is a volume of the same stack that is no longer mounted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

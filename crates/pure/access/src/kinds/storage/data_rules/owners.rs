@@ -1,8 +1,8 @@
 //! Keeps one stack from writing to the volumes of another stack by accident.
 //!
-//! A volume belongs to the stack that declares it. Another stack may write to the volume only if it marks it
-//! `external`, or if the user consents. Without this rule, a staging stack deployed from production's files would
-//! migrate production's data.
+//! A volume belongs to the stack that declares it. Another stack may write to the volume only if that stack marks the
+//! volume `external`, or if the user consents. Without this rule, a staging stack that is deployed from production's
+//! Compose files would run its migrations on production's data.
 
 use skep_model::STACK_LABEL;
 use skep_model::data::volume::history::DataHistory;

@@ -1,4 +1,5 @@
-//! A user's consent to a write that gives data up. Depending on the client, the consent comes as a flag or as a label.
+//! A user's consent to a write that would otherwise be refused because it could lose data. Depending on the client, the
+//! consent comes as the flag `--give-up` or as a label.
 
 use skep_model::data::volume::mounts::LEAVE_LABEL;
 use skep_model::services::service::ServiceSpec;

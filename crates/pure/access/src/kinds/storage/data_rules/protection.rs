@@ -1,7 +1,8 @@
 //! Finds a write that weakens the backup policy of a volume.
 //!
-//! A new label counts as the user's decision. A return to labels that the service had earlier is more often the side
-//! effect of a rollback, or of a deploy from an old clone.
+//! The labels of a service and of its mounts set this policy. A new label counts as a deliberate choice of the user. A
+//! return to the service's earlier labels does not, because it is usually a side effect of a rollback, or of a deploy
+//! from an old git clone.
 
 use std::collections::BTreeMap;
 

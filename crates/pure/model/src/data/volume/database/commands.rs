@@ -1,4 +1,5 @@
-//! Builds the shell commands that dump, load and check a known database, from its entry in the table of servers.
+//! Builds the shell commands that dump, load and check a database, for the database servers that the sibling module
+//! `servers` lists.
 
 use super::servers::{SERVERS, Server};
 use super::{any_server, command_line, folder_of, words};

@@ -1,5 +1,7 @@
-//! The table of the database servers that skep knows. Each row has a script with the functions `is_ready`, `dump`,
-//! `load` and `after_load`, and with `before_start` if the server keeps passwords in its data.
+//! The table of the database servers that skep can recognise and back up as dumps.
+//!
+//! Each row has a shell script with the functions `is_ready`, `dump`, `load` and `after_load`. If the server keeps
+//! passwords in its data, the script also has `before_start`.
 
 pub(super) struct Server {
     pub(super) name: &'static str,
