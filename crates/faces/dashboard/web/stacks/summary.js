@@ -117,7 +117,7 @@ function Data({ stack, detail }) {
   // The manager lists the least protected data first.
   const [worst] = rows;
   // A known fault matters more than a mount that was not checked.
-  if (unlisted && !["bad", "warning"].includes(PROTECTIONS[worst?.Protection]?.tone)) {
+  if (unlisted && !["bad", "warning"].includes(PROTECTIONS[worst?.Protection]?.tone ?? "")) {
     return card("Data", "", "Not checked", ["The backup status does not list ", unlisted, "."], noTarget);
   }
   if (!worst)
