@@ -90,7 +90,8 @@ fn logs_of_all_nodes_are_merged_and_a_dead_node_is_reported() {
     });
     lab.await_running("talk", 3);
     let ran = lab.docker(1, "service logs talk");
-    assert!(from(&ran.stdout, "node1") > 3 && from(&ran.stdout, "node2") > 3, "{}", ran.stdout);
+    let has_both = from(&ran.stdout, "node1") > 3 && from(&ran.stdout, "node2") > 3;
+    assert!(has_both, "{}\n{}\n{}", ran.stdout, ran.stderr, lab.docker(1, "service ps talk").stdout);
     let gone = lab.docker_words(1, &["node", "inspect", "node3", "--format", "{{.ID}}"]).ok();
     ran.fails(&format!(
         "warning: incomplete log stream. some logs could not be retrieved for the following reasons: node {gone} is not available"
