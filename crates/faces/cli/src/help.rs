@@ -7,7 +7,7 @@ use clap::Command;
 
 type Groups = [(&'static str, &'static str)];
 
-/// What an owner needs in an ordinary year. Each of these commands has an example.
+/// The commands that an owner needs in an ordinary year. Each has an example.
 const DAILY: &Groups = &[
     ("Get a swarm", "setup login"),
     ("Run the project in this folder", "deploy rollback ps logs exec run env restart stop start port-forward"),

@@ -1,7 +1,7 @@
 //! `skep with-token`: runs a program that cannot send an API token, and adds the user's token to the program's API
 //! requests.
 //!
-//! One such program is buildx, which ignores the `HttpHeaders` in docker's `config.json`.
+//! For example, buildx ignores the `HttpHeaders` in docker's `config.json`.
 
 use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt;

@@ -9,7 +9,7 @@ pub const TCP_LISTEN: u8 = 0x0a;
 /// The state of a bound UDP socket without a peer. The kernel counts such a socket as closed.
 pub const UDP_UNCONNECTED: u8 = 0x07;
 
-/// One line of a socket table of the kernel: `/proc/net/tcp`, `tcp6`, `udp` or `udp6`.
+/// A line of a socket table of the kernel: `/proc/net/tcp`, `tcp6`, `udp` or `udp6`.
 pub struct TableRow {
     pub local: SocketAddr,
     pub state: u8,

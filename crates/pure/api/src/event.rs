@@ -1,4 +1,4 @@
-//! One event in the stream of `/events`. As in Docker, it has the fields of old API versions beside the current fields.
+//! An event in the stream of `/events`. As in Docker, it has the fields of old API versions beside the current fields.
 
 use std::collections::BTreeMap;
 

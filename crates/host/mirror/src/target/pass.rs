@@ -1,4 +1,4 @@
-//! One pass over the sender's list of files: compares each entry's name and type with the receiving folder, and plans
+//! A pass over the sender's list of files: compares each entry's name and type with the receiving folder, and plans
 //! the changes to that folder in batches.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! What the leader's test requests have found out about one running task: the task's last answers, the ports on which
+//! The results of the leader's test requests to one running task: the task's last answers, the ports on which
 //! it listens, and when it is checked next.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! One step in the change log for watches: an entry of the Raft log, with its effect on the objects of each kind.
+//! A step in the change log for watches: an entry of the Raft log, with its effect on the objects of each kind.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
