@@ -2,7 +2,7 @@
 //!
 //! A user with the role `operator` may change only certain stacks. Such a user's access to a container, an exec or a
 //! volume is checked here, because another node may serve the request. Writes to the swarm's state are checked later,
-//! when the request's handler passes the write to the module `door`.
+//! when the request's handler passes the write to the module `admission`.
 
 use std::sync::{LazyLock, Mutex};
 
@@ -28,7 +28,8 @@ use crate::remote::{self, OnNode};
 use crate::route::{Forward, Route};
 use crate::state::ServerState;
 
-/// Request extension: the audit line of an operator's write, which is recorded unless the door refuses the caller.
+/// Request extension: the audit line of an operator's write, which is recorded unless admission control refuses the
+/// caller.
 #[derive(Clone)]
 pub(crate) struct PendingLine(pub(crate) String);
 
@@ -40,17 +41,17 @@ pub(crate) async fn admit(
     mut request: Request,
 ) -> Result<Request> {
     let action = format!("{} {}", request.method(), request.uri().path());
-    let mut is_for_door = false;
+    let mut is_for_admission = false;
     let verdict = match (&caller.role, route.need) {
         (_, Need::Nothing | Need::Read) | (Role::Admin, _) => Ok(()),
         (Role::Operator(_), Need::AnyStack) => {
-            is_for_door = route.names_objects_in_body;
+            is_for_admission = route.names_objects_in_body;
             Ok(())
         }
         (_, Need::Admin) => Err(ApiError::forbidden("it needs the role admin")),
         (Role::ReadOnly, _) => Err(ApiError::forbidden("it needs the role operator or admin")),
         (Role::Operator(stacks), Need::Service | Need::Secret | Need::Config | Need::Network | Need::VolumeHome) => {
-            is_for_door = true;
+            is_for_admission = true;
             check_owner(&Operator { stacks, view: &state.node().view()? }, route, &request)
         }
         (Role::Operator(stacks), Need::Stack) => match object(route, &request)? {
@@ -66,10 +67,10 @@ pub(crate) async fn admit(
         (Role::Operator(_), Need::Exec) => check_exec(state, caller, route, &mut request),
     };
     verdict.map_err(|error| if error.status == 403 { refusal(caller, &action, &error.message) } else { error })?;
-    if route.is_audited || is_for_door {
+    if route.is_audited || is_for_admission {
         let line = describe(state, &request);
         limit_audit_rate(&caller.name, &caller.role, &line)?;
-        if is_for_door {
+        if is_for_admission {
             request.extensions_mut().insert(PendingLine(line));
         } else {
             state.node().audit().note("request", &line);
@@ -123,7 +124,7 @@ fn object(route: &Route, request: &Request) -> Result<String> {
     route.object(request.uri().path())?.ok_or_else(|| ApiError::forbidden("it needs the role admin"))
 }
 
-/// Refuses a write to another stack's object before its body is read. The door decides about all others.
+/// Refuses a write to another stack's object before its body is read. Admission control decides about all others.
 fn check_owner(operator: &Operator<'_>, route: &Route, request: &Request) -> Result<()> {
     let Some(reference) = route.object(request.uri().path())? else { return Ok(()) };
     operator.may_address(route.need, &reference).map_err(ApiError::forbidden)

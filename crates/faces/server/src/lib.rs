@@ -16,11 +16,11 @@
 //!
 //! Read first: [`Server`], then `route` and `app`, then any file of `routes`.
 
+mod admission;
 mod app;
 mod auth;
 mod convert;
 mod deploys;
-mod door;
 mod error;
 mod extract;
 mod gate;

@@ -47,7 +47,7 @@ impl Caller {
 }
 
 impl User {
-    /// The caller to give to the door, which adds the rights from bindings itself.
+    /// The caller to give to admission control, which adds the rights from bindings itself.
     pub fn caller(&self) -> Caller {
         Caller { role: self.role(), session: None }
     }

@@ -5,7 +5,7 @@ use skep_model::ErrorKind;
 use skep_model::error::{Invalid, RpcCode};
 use skep_store::{LookupError, Refused};
 
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 
 #[derive(Debug)]
 pub enum Denied {
@@ -38,7 +38,7 @@ pub enum Denied {
     NoSwarm,
     /// Not a refusal: the caller is authorized, but the decision needs a fact that takes work. Add it to the facts and
     /// ask again.
-    Lacks(Errand),
+    Lacks(FactRequest),
 }
 
 impl Denied {

@@ -27,7 +27,7 @@ pub struct Facts {
     /// The batch will only be tried on a scratch store, so a stack's images need not be built yet.
     pub is_plan: bool,
 
-    // Each of these is empty until its errand has run.
+    // Each of these is empty until its fact request has run.
     /// Results of looking up an id or name among this host's own networks: the network's name, or `None`.
     pub local_networks: BTreeMap<String, Option<String>>,
     pub image: Option<ImageLookup>,
@@ -49,9 +49,9 @@ pub struct Facts {
     pub listings: Option<Vec<Listing>>,
 }
 
-/// Work that the daemon does only for an authorized caller. Each errand fills one member of [`Facts`].
+/// Work that the daemon does only for an authorized caller. Each fact request fills one member of [`Facts`].
 #[derive(Debug)]
-pub enum Errand {
+pub enum FactRequest {
     /// Looks for networks of this host by name or id: [`Facts::local_networks`].
     FindLocalNetworks(Vec<String>),
     /// Finds the ports on which the proxy serves routes: [`Facts::proxy_ports`].

@@ -106,7 +106,7 @@ pub fn authorize_url(view: &View, user: &User, verb: &str, path: &str) -> Result
     Err(format!("User {:?} cannot {verb} path {path:?}", user.name()))
 }
 
-/// The role with which the door judges a write that [`authorize`] has allowed.
+/// The role with which admission control judges a write that [`authorize`] has allowed.
 pub fn role_in(view: &View, user: &User, namespace: &str) -> Role {
     if rules_of(view, user, "").iter().any(rules::allows_everything) {
         return Role::Admin;

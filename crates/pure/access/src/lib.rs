@@ -54,7 +54,7 @@ pub use audit::AuditLine;
 pub use caller::{Caller, CallerSession};
 pub use denied::Denied;
 pub use facts::{
-    Errand, Facts, FoundImage, ImageLookup, ImageOnNodes, ImageQuery, Listing, Meaning, MissingImage, NameQuery,
+    FactRequest, Facts, FoundImage, ImageLookup, ImageOnNodes, ImageQuery, Listing, Meaning, MissingImage, NameQuery,
     NewJoinToken, NodeImageQuery, SwarmKeys, TargetContent,
 };
 pub use homeless::{HomelessData, data_without_home};

@@ -25,7 +25,7 @@ mod paths;
 
 pub(crate) use complete::CONTENT_OF_VARIABLE;
 
-/// Surroundings of the files of one project: the main one, or one that is included.
+/// The context of the files of one project: the main one, or one that is included.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     /// Folder at which relative paths begin.

@@ -121,21 +121,21 @@ impl Cluster {
         self.store_batch(&batch).unwrap();
     }
 
-    /// Takes an intent through the door.
+    /// Takes an intent through admission control.
     pub(crate) fn ask(&mut self, caller: &Caller, intent: &Intent) -> Result<(), Denied> {
         let mut facts = Facts { now: self.now, id: self.ids.next_id(), ..Facts::default() };
         let batch = loop {
             match admit(self.view(), caller, intent, &facts) {
-                Err(Denied::Lacks(skep_access::Errand::FindImagesOnNodes(images))) => {
+                Err(Denied::Lacks(skep_access::FactRequest::FindImagesOnNodes(images))) => {
                     facts.images_on_nodes.extend(images.into_iter().map(|query| (query.image, Default::default())));
                 }
-                Err(Denied::Lacks(skep_access::Errand::FindMeanings(queries))) => {
+                Err(Denied::Lacks(skep_access::FactRequest::FindMeanings(queries))) => {
                     facts
                         .meanings
                         .extend(queries.into_iter().map(|query| (query.image, skep_access::Meaning::Unknown)));
                 }
                 // No home answers, so every volume with a home may have data.
-                Err(Denied::Lacks(skep_access::Errand::SurveyVolume { name, query, .. })) => {
+                Err(Denied::Lacks(skep_access::FactRequest::SurveyVolume { name, query, .. })) => {
                     facts.surveys.insert((name, query), None);
                 }
                 decided => break decided?.batch,

@@ -27,7 +27,7 @@ pub use self::sweep::{next_sweep, sweep};
 use crate::registry;
 use crate::write::Write;
 
-/// The door refuses the intent if another write has come after `view`. The request must then be decided again.
+/// Admission control refuses the intent if another write has come after `view`. The request must then be decided again.
 pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
     let resource = request.resource;
     let forbidden = |why: &str| Status::forbidden(resource, &request.name, why);

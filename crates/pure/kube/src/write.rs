@@ -106,7 +106,7 @@ impl<'a> Write<'a> {
         }
     }
 
-    /// Has the door refuse the write unless an admin makes it. `what` is like `the node port 30080`.
+    /// Has admission control refuse the write unless an admin makes it. `what` is like `the node port 30080`.
     pub(crate) fn needs_admin(&mut self, what: impl Into<String>) {
         self.privileges.push(what.into());
     }

@@ -7,8 +7,8 @@
 //! The program fails unless at least 98% of the projects that load are accepted.
 #![allow(clippy::unwrap_used)]
 
-#[path = "../tests/translate/door.rs"]
-mod door;
+#[path = "../tests/translate/admission.rs"]
+mod admission;
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::ExitCode;
@@ -85,9 +85,9 @@ fn main() -> ExitCode {
             requested.services == on_client.requested.services,
             "{name}: the manager makes another stack of the bundle"
         );
-        match door::plan(requested) {
+        match admission::plan(requested) {
             Ok(()) => planned += 1,
-            Err(reason) => println!("{name}: the door refuses it: {reason}"),
+            Err(reason) => println!("{name}: admission control refuses it: {reason}"),
         }
     }
     println!("{loaded} projects load, {translated} are translated, {planned} get a plan");

@@ -1,11 +1,11 @@
 //! Prepares deploys on a manager, from Compose files that a client sends or that a git commit contains.
 //!
 //! On the leader, it also polls the git branches that stacks follow (ADR 0034), and the registries of services with
-//! automatic image updates. "The door" in the diagram is the admission control of the crate `access`.
+//! automatic image updates. "Admission control" in the diagram is the admission control of the crate `access`.
 //!
 //! ```text
 //!   Bundle ------------------------------+
-//!   git --fetch--> Commit --collect, build--> translate --> Deployment --> the door
+//!   git --fetch--> Commit --collect, build--> translate --> Deployment --> admission control
 //! ```
 //!
 //! The crate only does the I/O. `translate` gives the files their meaning, `access::git` checks roles, and

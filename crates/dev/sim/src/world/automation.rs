@@ -75,7 +75,7 @@ impl Automation {
     }
 }
 
-/// Returns the batch of an admin's request, if the door admits it.
+/// Returns the batch of an admin's request, if admission control admits it.
 pub(crate) fn admitted(view: &View, intent: &Intent, now: Timestamp) -> Option<Batch> {
     Some(admit(view, &Caller::OWNER, intent, &Facts { now, ..Facts::default() }).ok()?.batch)
 }
@@ -188,7 +188,7 @@ impl World {
                     alone(after_look(&view, service, due, &self.automation.look(&view, service), now))
                 }
                 Step::Install => admitted(&view, &Intent::InstallImage { service_id: service.id.clone() }, now)
-                    .unwrap_or_else(|| alone(postponed(&view, service, "the door refused it", now))),
+                    .unwrap_or_else(|| alone(postponed(&view, service, "admission control refused it", now))),
             };
             let ticket = self.log.propose(host, Some(term), batch);
             self.asked.insert(ticket, Asker::Chore);

@@ -2,7 +2,7 @@
 //! snapshots the request refers to.
 
 use skep_access::{
-    Caller, Denied, Errand, Facts, Intent, Listing, Selection, TargetAddress, TargetContent, TargetRequest,
+    Caller, Denied, FactRequest, Facts, Intent, Listing, Selection, TargetAddress, TargetContent, TargetRequest,
     VolumeRestoreRequest, admit,
 };
 use skep_model::Timestamp;
@@ -40,7 +40,7 @@ impl BackupAction {
         loop {
             match admit(view, &Caller::OWNER, &intent, &facts) {
                 Ok(admitted) => return Some(admitted.batch),
-                Err(Denied::Lacks(Errand::ListSnapshots(_, names))) => {
+                Err(Denied::Lacks(FactRequest::ListSnapshots(_, names))) => {
                     let target = &view.get::<BackupTarget>(ONLY)?.spec.target;
                     let names = if names.is_empty() { targets.repositories(target) } else { names };
                     facts.listings.get_or_insert_default().extend(names.into_iter().map(|name| {

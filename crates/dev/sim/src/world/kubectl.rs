@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use skep_access::kubernetes::User;
-use skep_access::{Caller, Denied, Errand, Facts, Intent, Meaning, admit};
+use skep_access::{Caller, Denied, FactRequest, Facts, Intent, Meaning, admit};
 use skep_kube::json::Json;
 use skep_kube::verbs::{Request, Validation, Verb, decide, sweep};
 use skep_kubeapi::catalog;
@@ -51,7 +51,7 @@ impl Kubectl {
         loop {
             match admit(view, &Caller::OWNER, &intent, &facts) {
                 Ok(admitted) => return Ok(admitted.batch),
-                Err(Denied::Lacks(Errand::FindMeanings(queries))) => {
+                Err(Denied::Lacks(FactRequest::FindMeanings(queries))) => {
                     facts.meanings.extend(queries.into_iter().map(|query| (query.image, Meaning::Unknown)));
                 }
                 Err(denied) => return Err(format!("{denied:?}")),

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use skep_access::{
-    BlobKind, Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, RegistryAuthFrom, StackRollback, admit,
+    BlobKind, Caller, Denied, Deployment, FactRequest, Facts, FoundImage, Intent, RegistryAuthFrom, StackRollback,
+    admit,
 };
 use skep_control::deploy_plan::plan_deploy;
 use skep_model::Timestamp;
@@ -193,13 +194,13 @@ impl StackAction {
         let batch = loop {
             match admit(view, &Caller::OWNER, &intent, &facts) {
                 Ok(admitted) => break admitted.batch,
-                Err(Denied::Lacks(Errand::FindLocalNetworks(names))) => {
+                Err(Denied::Lacks(FactRequest::FindLocalNetworks(names))) => {
                     facts.local_networks.extend(names.into_iter().map(|name| (name, None)));
                 }
-                Err(Denied::Lacks(Errand::LookUpImages(queries))) => {
+                Err(Denied::Lacks(FactRequest::LookUpImages(queries))) => {
                     facts.images.extend(queries.into_keys().map(|query| (query, Ok(FoundImage::default()))));
                 }
-                Err(Denied::Lacks(Errand::FindMeanings(queries))) => {
+                Err(Denied::Lacks(FactRequest::FindMeanings(queries))) => {
                     facts
                         .meanings
                         .extend(queries.into_iter().map(|query| (query.image, skep_access::Meaning::Unknown)));

@@ -432,7 +432,7 @@ fn only_a_token_that_was_used_warns_before_it_expires() {
 }
 
 #[test]
-fn unusual_but_healthy_surroundings_raise_nothing() {
+fn unusual_but_healthy_setups_raise_nothing() {
     let from_the_start: [fn(&mut Conditions); 5] = [
         |it| (it.domain, it.closed_ports) = (Err("a private name".into()), vec![80, 443]),
         |it| it.domain = Ok([(OLD_SERVER.into(), DomainAnswer::NoAnswer("a router without hairpin".into()))].into()),
@@ -440,8 +440,8 @@ fn unusual_but_healthy_surroundings_raise_nothing() {
         |it| it.page_time = Duration::from_secs(3),
         |it| (it.host.pressure.cpu, it.throttled_share) = (100.0, 0.5),
     ];
-    for surroundings in from_the_start {
-        let mut shop = Watched::with(surroundings);
+    for setup in from_the_start {
+        let mut shop = Watched::with(setup);
         shop.pass_minutes(10);
         assert_eq!(shop.all_alerts, [].into());
     }

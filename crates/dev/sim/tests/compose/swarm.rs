@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_access::kubernetes::User;
 use skep_access::{
-    Caller, Chore, ChoreRequest, Consent, Denied, Deployment, Errand, Facts, FoundImage, Intent, Meaning, NewJoinToken,
-    Reply, TargetContent, admit,
+    Caller, Chore, ChoreRequest, Consent, Denied, Deployment, FactRequest, Facts, FoundImage, Intent, Meaning,
+    NewJoinToken, Reply, TargetContent, admit,
 };
 use skep_compose::{MemoryFiles, Options};
 use skep_control::dispatch::Assigner;
@@ -115,7 +115,7 @@ impl Swarm {
         events.iter().for_each(|event| self.dirty.mark(event));
     }
 
-    /// Loads a Compose file, which has `password.txt` beside it, and takes it through the door.
+    /// Loads a Compose file, which has `password.txt` beside it, and takes it through admission control.
     pub(crate) fn submit(&mut self, compose: &str, consent: Consent, is_plan: bool) -> Result<Reply, Denied> {
         let files =
             MemoryFiles::new().with_file("/shop/compose.yaml", compose).with_file("/shop/password.txt", "honey");
@@ -179,10 +179,10 @@ impl Swarm {
                         return Ok(admitted.reply);
                     }
                 }
-                Err(Denied::Lacks(Errand::FindLocalNetworks(names))) => {
+                Err(Denied::Lacks(FactRequest::FindLocalNetworks(names))) => {
                     facts.local_networks.extend(names.into_iter().map(|name| (name, None)));
                 }
-                Err(Denied::Lacks(Errand::LookUpImages(queries))) => {
+                Err(Denied::Lacks(FactRequest::LookUpImages(queries))) => {
                     for query in queries.into_keys() {
                         let volume = query.image.to_string().contains("postgres").then(|| DATABASE_FOLDER.to_owned());
                         let database_variables = match query.image.tag.as_deref().filter(|_| volume.is_some()) {
@@ -200,14 +200,14 @@ impl Swarm {
                         facts.images.insert(query, Ok(found));
                     }
                 }
-                Err(Denied::Lacks(Errand::FindMeanings(queries))) => {
+                Err(Denied::Lacks(FactRequest::FindMeanings(queries))) => {
                     facts.meanings.extend(queries.into_iter().map(|query| (query.image, Meaning::Unknown)));
                 }
                 // Without an answer, every volume that has a home counts as one with data.
-                Err(Denied::Lacks(Errand::SurveyVolume { name, query, is_needed: false, .. })) => {
+                Err(Denied::Lacks(FactRequest::SurveyVolume { name, query, is_needed: false, .. })) => {
                     facts.surveys.insert((name, query), None);
                 }
-                Err(Denied::Lacks(Errand::MakeJoinToken { .. })) => {
+                Err(Denied::Lacks(FactRequest::MakeJoinToken { .. })) => {
                     facts.join_token = Some(NewJoinToken { text: "token".into(), secret_digest: facts.id.to_string() });
                 }
                 Err(denied) => return Err(denied),

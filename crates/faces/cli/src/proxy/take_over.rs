@@ -90,16 +90,16 @@ impl TakeOver {
         }
         let mut traefik = installation::find(api, self.name.as_deref(), self.node.as_deref()).await?;
         let plan = decide(api, &mut traefik, &present).await?;
-        let rehearsal =
+        let dry_run =
             Import { settings: plan.settings.clone(), files: plan.files(), dry_run: true, ..Import::default() };
-        let preview: ProxyStatus = decode(&api.post("/skep/proxy/import", &rehearsal).await?)?;
-        let shown = Shown { report: &plan.report, routers: &preview.routers, problems: &preview.warnings };
+        let planned: ProxyStatus = decode(&api.post("/skep/proxy/import", &dry_run).await?)?;
+        let shown = Shown { report: &plan.report, routers: &planned.routers, problems: &planned.warnings };
         self.format.report(&shown, || shown.print())?;
         if self.dry_run {
             return Ok(());
         }
-        self.confirm(&preview)?;
-        let probes = verify::probes(&preview.routers, &plan.settings, &plan.report.ports);
+        self.confirm(&planned)?;
+        let probes = verify::probes(&planned.routers, &plan.settings, &plan.report.ports);
         let before = send(api, &traefik, &probes).await?;
         store(api, &plan).await?;
         if let Err(error) = self.switch(api, &traefik, &plan, &probes, &before).await {
@@ -117,12 +117,12 @@ impl TakeOver {
         Ok(())
     }
 
-    fn confirm(&self, preview: &ProxyStatus) -> anyhow::Result<()> {
+    fn confirm(&self, planned: &ProxyStatus) -> anyhow::Result<()> {
         if self.force {
             return Ok(());
         }
         if self.yes {
-            let broken = broken(&preview.routers);
+            let broken = broken(&planned.routers);
             ensure!(
                 broken.is_empty(),
                 "nothing was changed, because these routers would answer 404: {broken}; mend them, or use --force"

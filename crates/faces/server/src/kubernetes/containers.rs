@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use http::HeaderMap;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use skep_kube::serving::containers::{check_access, errand};
+use skep_kube::serving::containers::{check_access, container_request};
 use skep_kube::serving::query::Query;
 use skep_kube::serving::target::{Operation, Target};
 use skep_os::clock::now;
@@ -32,16 +32,16 @@ pub(super) async fn reach(
     mut request: Request,
 ) -> Result<Response> {
     let view = face.view()?;
-    let errand = errand(&view, &target, query, now())?;
-    check_access(&view, &client.user, &target, &errand.task)?;
+    let container_request = container_request(&view, &target, query, now())?;
+    check_access(&view, &client.user, &target, &container_request.task)?;
     if target.operation == Operation::Log {
-        let response = host_line::send(&face.state, &errand, HeaderMap::new()).await.map_err(status_of)?;
+        let response = host_line::send(&face.state, &container_request, HeaderMap::new()).await.map_err(status_of)?;
         let log = response.into_body().into_data_stream().take_until(client.lapse(face, target.action()));
         return Ok(([("content-type", "text/plain")], Body::from_stream(log)).into_response());
     }
     let (line, handshake) = (format!("{} {}", request.method(), request.uri().path()), handshake_of(request.headers()));
     client.audit(face, &line).await?;
-    let mut response = host_line::send(&face.state, &errand, handshake).await.map_err(status_of)?;
+    let mut response = host_line::send(&face.state, &container_request, handshake).await.map_err(status_of)?;
     let is_websocket = wants(&request, "websocket");
     let joined = join(hyper::upgrade::on(&mut request), hyper::upgrade::on(&mut response), is_websocket).boxed();
     face.state.work().spawn(select(joined, client.lapse(face, target.action())).map(drop));

@@ -26,7 +26,7 @@ pub(super) struct Face {
     pub(super) state: ServerState,
     pub(super) quota: Quota,
     pub(super) changes: Arc<ChangeLog>,
-    /// Held from a decision to its write. The door refuses a write that another has overtaken.
+    /// Held from a decision to its write. Admission control refuses a write that another has overtaken.
     pub(super) turn_to_write: tokio::sync::Mutex<()>,
     /// Ends all connections and streams.
     pub(super) closed: CancellationToken,

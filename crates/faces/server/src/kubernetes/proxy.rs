@@ -16,7 +16,7 @@ use http::header::{self as names, HeaderMap, HeaderValue};
 use http::{Method, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
-use skep_kube::serving::containers::{Errand, check_access};
+use skep_kube::serving::containers::{ContainerRequest, check_access};
 use skep_kube::serving::links::{Links, Page};
 use skep_kube::serving::proxy::{Destination, PodPort, ProxyPath, destination, unavailable};
 use skep_kube::serving::target::{ProxyAddress, Target};
@@ -76,10 +76,12 @@ pub(super) async fn serve(face: &Face, client: Client, target: Target, mut reque
     let is_browser = header(request.headers(), "accept").contains("text/html");
     let links = address_to_pod(&mut request, &pod, &path, &query)
         .map_err(|error| Status::bad_request(format!("cannot pass the request on: {error}")))?;
-    let (errand, tls_name) = (pod.errand()?, address.is_https.then(|| IpAddr::from(*pod.address.ip())));
+    let (container_request, tls_name) =
+        (pod.container_request()?, address.is_https.then(|| IpAddr::from(*pod.address.ip())));
     let lapse = client.lapse(face, target.action()).shared();
     let answered = async {
-        let server = tokio::time::timeout(CONNECT_TIMEOUT, connect(&face.state, &errand, tls_name)).await??;
+        let server =
+            tokio::time::timeout(CONNECT_TIMEOUT, connect(&face.state, &container_request, tls_name)).await??;
         Ok::<_, BoxError>(remote::relay(&face.state, server, request, lapse.clone().boxed()).await?)
     };
     let unreachable = |error| unavailable(format!("error trying to reach service: {error}"));
@@ -135,10 +137,10 @@ fn switch_to(protocol: HeaderValue) -> HeaderMap {
 
 async fn connect(
     state: &ServerState,
-    errand: &Errand,
+    container_request: &ContainerRequest,
     tls_name: Option<IpAddr>,
 ) -> std::result::Result<NodeApi, BoxError> {
-    let response = host_line::send(state, errand, switch_to(HeaderValue::from_static(TUNNEL))).await;
+    let response = host_line::send(state, container_request, switch_to(HeaderValue::from_static(TUNNEL))).await;
     let tunnel = TokioIo::new(hyper::upgrade::on(response.map_err(|error| error.message)?).await?);
     let stream = match tls_name {
         None => Either::Left(tunnel),

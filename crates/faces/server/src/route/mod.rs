@@ -57,7 +57,7 @@ pub(crate) struct Route {
     pub(crate) need: Need,
     /// Whether a request with a token or session gets a line in the audit log, beside the lines of its changes.
     pub(crate) is_audited: bool,
-    /// For [`Need::AnyStack`]: the body names the objects, so only the door can refuse an operator.
+    /// For [`Need::AnyStack`]: the body names the objects, so only admission control can refuse an operator.
     pub(crate) names_objects_in_body: bool,
     pub(crate) forward: Forward,
     /// It changes nothing although it is no `GET`, so it is cancelled when its client leaves.

@@ -13,8 +13,8 @@ use skep_model::admin::access::{Account, Token};
 use skep_model::resource::{ResourceKey, Stored};
 use skep_monitor::sentences;
 
+use crate::admission::Admission;
 use crate::auth::{password, token};
-use crate::door::Door;
 use crate::error::Result;
 use crate::extract::{OwnJson, Params, Path};
 use crate::route::{FORM_BYTES, Forward, Need, Route, delete, doc, get, post};
@@ -70,31 +70,35 @@ async fn list_accounts(State(state): State<ServerState>) -> Result<Json<Vec<api:
     Ok(Json(state.node().view()?.all::<Account>().map(row).collect()))
 }
 
-async fn create_account(door: Door, OwnJson(new): OwnJson<NewAccount>) -> Result<StatusCode> {
+async fn create_account(admission: Admission, OwnJson(new): OwnJson<NewAccount>) -> Result<StatusCode> {
     let password_hash = password::hash(new.password).await?;
-    door.write(Intent::CreateAccount { name: new.name, role: new.role, password_hash }).await?;
+    admission.write(Intent::CreateAccount { name: new.name, role: new.role, password_hash }).await?;
     Ok(StatusCode::CREATED)
 }
 
-async fn update_account(door: Door, Path(name): Path<String>, OwnJson(update): OwnJson<AccountUpdate>) -> Result<()> {
+async fn update_account(
+    admission: Admission,
+    Path(name): Path<String>,
+    OwnJson(update): OwnJson<AccountUpdate>,
+) -> Result<()> {
     let password_hash = match update.password {
         Some(password) => Some(password::hash(password).await?),
         None => None,
     };
-    door.write(Intent::UpdateAccount { name, role: update.role, password_hash }).await.map(drop)
+    admission.write(Intent::UpdateAccount { name, role: update.role, password_hash }).await.map(drop)
 }
 
-async fn remove_account(door: Door, Path(name): Path<String>, query: Params) -> Result<Response> {
-    let heir = query.flag("keepTokens").then(|| door.person());
-    let consequences = door.write(Intent::RemoveAccount { name, heir }).await?.warnings;
+async fn remove_account(admission: Admission, Path(name): Path<String>, query: Params) -> Result<Response> {
+    let heir = query.flag("keepTokens").then(|| admission.person());
+    let consequences = admission.write(Intent::RemoveAccount { name, heir }).await?.warnings;
     Ok(match query.flag("effect") {
         true => Json(Effect { consequences, ..Effect::default() }).into_response(),
         false => StatusCode::NO_CONTENT.into_response(),
     })
 }
 
-async fn reset_second_factor(door: Door, Path(name): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::ResetSecondFactor { name }).await.map(|_| StatusCode::NO_CONTENT)
+async fn reset_second_factor(admission: Admission, Path(name): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::ResetSecondFactor { name }).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Vec<api::Token>>> {
@@ -109,16 +113,19 @@ async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Vec<api::T
     Ok(Json(state.node().view()?.all::<Token>().map(row).collect()))
 }
 
-async fn create_token(door: Door, OwnJson(new): OwnJson<NewToken>) -> Result<(StatusCode, Json<CreatedToken>)> {
+async fn create_token(
+    admission: Admission,
+    OwnJson(new): OwnJson<NewToken>,
+) -> Result<(StatusCode, Json<CreatedToken>)> {
     let text = token::generate(&new.name);
     let life = (new.ttl_seconds > 0).then(|| Duration::from_secs(new.ttl_seconds));
-    let (digest, made_by) = (token::digest(&text), door.person());
-    door.write(Intent::CreateToken { name: new.name, role: new.role, digest, life, made_by }).await?;
+    let (digest, made_by) = (token::digest(&text), admission.person());
+    admission.write(Intent::CreateToken { name: new.name, role: new.role, digest, life, made_by }).await?;
     Ok((StatusCode::CREATED, Json(CreatedToken { token: text })))
 }
 
-async fn remove_token(door: Door, Path(name): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::RemoveResource(ResourceKey::of::<Token>(&name))).await?;
+async fn remove_token(admission: Admission, Path(name): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::RemoveResource(ResourceKey::of::<Token>(&name))).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -16,7 +16,7 @@ use skep_monitor::silences::silenced_until;
 use skep_os::clock::now;
 use skep_telemetry::notify::{Channel, Message, heartbeat};
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Path};
 use crate::route::{Need, Route, delete, doc, get, post};
@@ -53,7 +53,7 @@ async fn silences(State(state): State<ServerState>) -> Result<Json<Vec<SilenceRo
 
 async fn silence(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     OwnJson(new): OwnJson<NewSilence>,
 ) -> Result<Json<SilenceRow>> {
     let present = state.observer().alerts.borrow().clone();
@@ -66,13 +66,17 @@ async fn silence(
     )
     .map_err(ApiError::invalid)?;
     let answer = row(&silence);
-    door.write(Intent::PutResource(Box::new(Resource::new(&Silence::resource_name(&silence.subject), silence))))
+    admission
+        .write(Intent::PutResource(Box::new(Resource::new(&Silence::resource_name(&silence.subject), silence))))
         .await?;
     Ok(Json(answer))
 }
 
-async fn end_silence(door: Door, Path(subject): Path<String>) -> Result<()> {
-    door.write(Intent::RemoveResource(ResourceKey::of::<Silence>(&Silence::resource_name(&subject)))).await.map(drop)
+async fn end_silence(admission: Admission, Path(subject): Path<String>) -> Result<()> {
+    admission
+        .write(Intent::RemoveResource(ResourceKey::of::<Silence>(&Silence::resource_name(&subject))))
+        .await
+        .map(drop)
 }
 
 async fn alerts(State(state): State<ServerState>) -> Result<Json<Vec<Alert>>> {

@@ -9,7 +9,7 @@ use skep_model::monitoring::overview::{AutomationDetail, AutomationRow};
 use skep_monitor::automation;
 use skep_os::clock::now;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::Path;
 use crate::route::{Need, Route, doc, get, post};
@@ -41,12 +41,12 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Re
     Ok(Json(automation::detail(&state.node().view()?, &service, now())))
 }
 
-async fn run(door: Door, Path(reference): Path<String>) -> Result<(StatusCode, Json<RunRequested>)> {
-    let reply = door.write(Intent::RunNow { reference }).await?;
+async fn run(admission: Admission, Path(reference): Path<String>) -> Result<(StatusCode, Json<RunRequested>)> {
+    let reply = admission.write(Intent::RunNow { reference }).await?;
     let run = reply.id.parse().map_err(|_| ApiError::internal("the run was requested, but its number is unknown"))?;
     Ok((StatusCode::ACCEPTED, Json(RunRequested { run })))
 }
 
-async fn promote(door: Door, Path(reference): Path<String>) -> Result<()> {
-    door.write(Intent::PromoteCanary { reference }).await.map(drop)
+async fn promote(admission: Admission, Path(reference): Path<String>) -> Result<()> {
+    admission.write(Intent::PromoteCanary { reference }).await.map(drop)
 }

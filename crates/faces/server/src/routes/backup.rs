@@ -18,7 +18,7 @@ use skep_model::monitoring::overview::RecoveryRow;
 use skep_node::{BackupKey, RestoreRequest, StateInTarget};
 
 use super::backup_target::{TARGET_BYTES, address};
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Params, read_body};
 use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
@@ -131,7 +131,7 @@ fn from_target(body: RestoreSwarmRequest, with_data: bool) -> Result<(RestoreReq
 
 async fn recover(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     query: Params,
     OwnJson(body): OwnJson<RestoreSwarmRequest>,
 ) -> Result<Json<RecoveryPlan>> {
@@ -143,7 +143,7 @@ async fn recover(
             snapshot: from.snapshot,
             is_production: wanted.is_production,
         };
-        return Ok(Json(RecoveryPlan { plan: door.write(intent).await?.warnings }));
+        return Ok(Json(RecoveryPlan { plan: admission.write(intent).await?.warnings }));
     }
     Ok(Json(RecoveryPlan { plan: state.node().restore_from_target(wanted, from).await?.1 }))
 }
@@ -153,7 +153,7 @@ async fn progress(State(state): State<ServerState>) -> Result<Json<RecoveryRow>>
     row.map(Json).ok_or_else(|| ApiError::not_found("this swarm was not restored from a backup"))
 }
 
-async fn end_rehearsal(door: Door, query: Params) -> Result<Json<Effect>> {
-    let reply = door.write_or_try(Intent::EndRehearsal, query.flag("dryRun")).await?;
+async fn end_rehearsal(admission: Admission, query: Params) -> Result<Json<Effect>> {
+    let reply = admission.write_or_try(Intent::EndRehearsal, query.flag("dryRun")).await?;
     Ok(Json(Effect { consequences: reply.warnings, ..Effect::default() }))
 }

@@ -9,7 +9,7 @@ use skep_model::data::backup::TargetSlot;
 use skep_model::monitoring::overview::RunRow;
 use skep_monitor::runs;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Path};
 use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
@@ -49,12 +49,18 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Re
     row.map(Json).ok_or_else(|| ApiError::not_found(format!("run {id:.100} not found: it may have ended long ago")))
 }
 
-async fn back_up(door: Door, OwnJson(body): OwnJson<BackupRequest>) -> Result<(StatusCode, Json<RunStarted>)> {
+async fn back_up(
+    admission: Admission,
+    OwnJson(body): OwnJson<BackupRequest>,
+) -> Result<(StatusCode, Json<RunStarted>)> {
     let intent = if body.accept_smaller { Intent::BackUpSmaller } else { Intent::BackUp };
-    start(&door, intent(Selection::new(body.volumes, body.stack, body.all)?), false).await
+    start(&admission, intent(Selection::new(body.volumes, body.stack, body.all)?), false).await
 }
 
-async fn restore(door: Door, OwnJson(body): OwnJson<RestoreRequest>) -> Result<(StatusCode, Json<RunStarted>)> {
+async fn restore(
+    admission: Admission,
+    OwnJson(body): OwnJson<RestoreRequest>,
+) -> Result<(StatusCode, Json<RunStarted>)> {
     let RestoreRequest { volume, stack, all, snapshot, new_name, node, dry_run, plan, second, from_swarm, path, load } =
         body;
     let volumes = Vec::from_iter(Some(volume).filter(|name| !name.is_empty()));
@@ -69,11 +75,11 @@ async fn restore(door: Door, OwnJson(body): OwnJson<RestoreRequest>) -> Result<(
         path,
         load,
     };
-    start(&door, Intent::Restore(Box::new(requested)), dry_run).await
+    start(&admission, Intent::Restore(Box::new(requested)), dry_run).await
 }
 
-async fn start(door: &Door, intent: Intent, is_dry_run: bool) -> Result<(StatusCode, Json<RunStarted>)> {
-    let reply = door.write_or_try(intent, is_dry_run).await?;
+async fn start(admission: &Admission, intent: Intent, is_dry_run: bool) -> Result<(StatusCode, Json<RunStarted>)> {
+    let reply = admission.write_or_try(intent, is_dry_run).await?;
     let run_id = if is_dry_run { String::new() } else { reply.id };
     Ok((
         StatusCode::ACCEPTED,

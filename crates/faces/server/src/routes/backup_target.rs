@@ -12,7 +12,7 @@ use skep_monitor::runs::listed_snapshot;
 use skep_node::node_error;
 use skep_os::clock::now;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Params};
 use crate::route::{FORM_BYTES, Need, Route, delete, doc, get, put};
@@ -76,7 +76,7 @@ async fn inspect(State(state): State<ServerState>, query: Params) -> Result<Json
     })
 }
 
-async fn set(door: Door, OwnJson(body): OwnJson<SetTargetRequest>) -> Result<Json<TargetSet>> {
+async fn set(admission: Admission, OwnJson(body): OwnJson<SetTargetRequest>) -> Result<Json<TargetSet>> {
     let SetTargetRequest { url, access, schedule, keep, recovery_key, second } = body;
     let requested = TargetRequest {
         slot: TargetSlot::second_if(second),
@@ -85,14 +85,14 @@ async fn set(door: Door, OwnJson(body): OwnJson<SetTargetRequest>) -> Result<Jso
         retention: keep,
         recovery_key,
     };
-    let reply = door.write(Intent::SetBackupTarget(Box::new(requested))).await?;
+    let reply = admission.write(Intent::SetBackupTarget(Box::new(requested))).await?;
     let recovery_key = reply.recovery_key.map(|key| key.expose().to_owned()).unwrap_or_default();
     Ok(Json(TargetSet { recovery_key, warnings: reply.warnings }))
 }
 
 async fn change_key(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     OwnJson(body): OwnJson<KeyChange>,
 ) -> Result<Json<TargetSet>> {
     const OLD_KEY: &str = "Whoever has kept the old key, and can still read the target, can work out the volumes' own \
@@ -102,23 +102,27 @@ async fn change_key(
         text => text.parse()?,
     };
     let before = state.node().view()?;
-    door.write(Intent::ChangeRecoveryKey(key.clone())).await?;
+    admission.write(Intent::ChangeRecoveryKey(key.clone())).await?;
     let mut warnings = state.node().end_old_recovery_keys(&before, &key).await;
     warnings.push(OLD_KEY.to_owned());
     Ok(Json(TargetSet { recovery_key: key.printable().expose().to_owned(), warnings }))
 }
 
-async fn remove(door: Door, query: Params) -> Result<Json<Effect>> {
-    let reply = door.write_or_try(Intent::RemoveBackupTarget(slot(&query)), query.flag("dryRun")).await?;
+async fn remove(admission: Admission, query: Params) -> Result<Json<Effect>> {
+    let reply = admission.write_or_try(Intent::RemoveBackupTarget(slot(&query)), query.flag("dryRun")).await?;
     Ok(Json(Effect { consequences: reply.warnings, ..Effect::default() }))
 }
 
-async fn snapshots(State(state): State<ServerState>, door: Door, query: Params) -> Result<Json<SnapshotList>> {
+async fn snapshots(
+    State(state): State<ServerState>,
+    admission: Admission,
+    query: Params,
+) -> Result<Json<SnapshotList>> {
     let (volumes, stack) = (query.all("volume"), query.text("stack"));
     let selection = Selection::new(volumes.to_vec(), stack.to_owned(), volumes.is_empty() && stack.is_empty())?;
     let view = state.node().view()?;
-    let (caller, slot, lineage) = (door.caller(), slot(&query), view.lineage());
-    let query = SnapshotQuery::new(&view, &caller, &selection).map_err(|denied| door.error(node_error(denied)))?;
+    let (caller, slot, lineage) = (admission.caller(), slot(&query), view.lineage());
+    let query = SnapshotQuery::new(&view, &caller, &selection).map_err(|denied| admission.error(node_error(denied)))?;
     let VisibleSnapshots { snapshots, problems } =
         query.select(state.node().backup_catalog(slot, query.repositories()).await?);
     let snapshots =

@@ -9,7 +9,7 @@ use skep_model::containers::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES, SecretB
 use skep_model::monitoring::overview::BlobRow;
 use skep_monitor::blobs;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::Result;
 use crate::extract::{Path, RawBytes};
 use crate::route::{Need, Route, doc, get, post};
@@ -40,30 +40,36 @@ async fn configs(State(state): State<ServerState>) -> Result<Json<Vec<BlobRow>>>
 
 async fn set_secret(
     state: State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     body: RawBytes,
 ) -> Result<Json<SetReply>> {
-    set(&state, &door, BlobKind::Secret, &name, body).await
+    set(&state, &admission, BlobKind::Secret, &name, body).await
 }
 
 async fn set_config(
     state: State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     body: RawBytes,
 ) -> Result<Json<SetReply>> {
-    set(&state, &door, BlobKind::Config, &name, body).await
+    set(&state, &admission, BlobKind::Config, &name, body).await
 }
 
-async fn set(state: &ServerState, door: &Door, kind: BlobKind, name: &str, value: RawBytes) -> Result<Json<SetReply>> {
+async fn set(
+    state: &ServerState,
+    admission: &Admission,
+    kind: BlobKind,
+    name: &str,
+    value: RawBytes,
+) -> Result<Json<SetReply>> {
     let view = state.node().view()?;
     let before = match kind {
         BlobKind::Secret => view.secret_versions(name).first().map(|secret| secret.id.to_string()),
         BlobKind::Config => view.config_versions(name).first().map(|config| config.id.to_string()),
     };
-    let (data, author) = (SecretBytes(value.0.into()), door.author().name().to_owned());
-    let reply = door.write(Intent::SetBlob { kind, name: name.to_owned(), data, author }).await?;
+    let (data, author) = (SecretBytes(value.0.into()), admission.author().name().to_owned());
+    let reply = admission.write(Intent::SetBlob { kind, name: name.to_owned(), data, author }).await?;
     let revisions = reply.revisions.into_iter().filter(|revision| revision.is_new);
     Ok(Json(SetReply {
         changed: before.as_ref() != Some(&reply.id) || !reply.services.is_empty(),

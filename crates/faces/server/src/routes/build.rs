@@ -11,7 +11,7 @@ use skep_builder::{ClassicRequest, Prune};
 use skep_os::clock::now;
 
 use super::image_transfer::body_stream;
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Forward, Need, Route, post};
@@ -35,7 +35,7 @@ fn header_text(request: &Request, name: &str) -> String {
 
 async fn build(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     caller: ImageCaller,
     Params(query): Params,
     request: Request,
@@ -44,10 +44,10 @@ async fn build(
     let secrets = header_text(&request, "x-skep-build-secrets");
     let context = body_stream(request.into_body());
     let log = query.get("t").into_iter().flatten().find_map(|image| state.node().timeline_queue().build_of(image));
-    let mut log = log.filter(|log| door.caller().role.may_change(&log.stack));
+    let mut log = log.filter(|log| admission.caller().role.may_change(&log.stack));
     let build = ClassicRequest { query, logins, secrets, context };
     let lines =
-        caller.builder().build(super::registries::with_stored_logins(&state, &door.caller().role, build)).await?;
+        caller.builder().build(super::registries::with_stored_logins(&state, &admission.caller().role, build)).await?;
     let lines = lines.inspect(move |message| log.iter_mut().for_each(|log| log.add(message)));
     Ok(streamed("application/json", lines.map(|value| line(&value)), state.stop()))
 }

@@ -21,7 +21,7 @@ use skep_node::{EventFeed, EventsFrom, SwarmEvent};
 use skep_os::clock::now;
 use tokio_stream::wrappers::BroadcastStream;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Need, Route, get};
@@ -81,7 +81,7 @@ const STREAM_TYPES: [&str; 3] = ["application/x-ndjson", "application/jsonl", JS
 async fn events(
     State(state): State<ServerState>,
     Extension(version): Extension<ApiVersion>,
-    door: Door,
+    admission: Admission,
     headers: HeaderMap,
     query: Params,
 ) -> Result<Response> {
@@ -120,7 +120,7 @@ async fn events(
     let (swarms_past, feed) = state.node().events(from)?;
     let mut past: Vec<Message> = past.into_iter().map(local).chain(swarms_past.into_iter().map(swarm)).collect();
     if query.flag("sentences") && since.is_some() && cursor.is_empty() {
-        past.extend(from_timeline(&state, &door, since, until).await);
+        past.extend(from_timeline(&state, &admission, since, until).await);
     }
     // With a cursor, `past` has only events of the swarm, in the log's order.
     if cursor.is_empty() {
@@ -137,7 +137,7 @@ async fn events(
         Some(until) => end_after(events, until.since(now())).boxed(),
     };
     let has_sentences = query.flag("sentences");
-    let role = door.caller().role;
+    let role = admission.caller().role;
     let body = stream::iter(past).chain(events).filter_map(move |mut message| {
         hide_arguments(&mut message, &role);
         if version >= TRIMMED {
@@ -177,12 +177,12 @@ where
 /// Returns what Docker's events lack: crashes on other nodes, and all that happened before this daemon's start.
 async fn from_timeline(
     state: &ServerState,
-    door: &Door,
+    admission: &Admission,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
 ) -> Vec<Message> {
     const LIMIT: usize = 1000;
-    let query = skep_monitor::timeline::Query::between(door.caller().role, since, until, LIMIT);
+    let query = skep_monitor::timeline::Query::between(admission.caller().role, since, until, LIMIT);
     // A worker has no timeline.
     let entries = state.observer().timeline(query).await.unwrap_or_default();
     let messages = entries.into_iter().filter_map(|entry| {

@@ -15,7 +15,7 @@ use skep_monitor::stacks::{explain_absent, explain_deploy};
 use skep_monitor::timeline::Query;
 use skep_os::clock::now;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::Path;
 use crate::remote;
@@ -46,7 +46,11 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<String>) -> Result<Json<Explanation>> {
+async fn explain(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Path(id): Path<String>,
+) -> Result<Json<Explanation>> {
     let view = state.node().view()?;
     let service = match state.node().service_inspect(&id) {
         Ok(service) => service,
@@ -56,10 +60,11 @@ async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<St
     let reports = join_all(requests.iter().map(|(node_id, request)| ask(&state, node_id, request))).await;
     let reports = reports.into_iter().map(|report| report.map_err(|error| error.message));
     let reports = BTreeMap::from_iter(requests.into_keys().zip(reports));
-    let mut explanation = state.node().service_explain(&door.caller(), &view, &service, reports).await;
+    let mut explanation = state.node().service_explain(&admission.caller(), &view, &service, reports).await;
     explain_deploy(&view, &mut explanation, now());
     let began = causes::trouble_began(&view, &service, now());
-    let query = Query::between(door.caller().role, Some(began.minus(causes::RECENT_CHANGES)), Some(began), MAX_CHANGES);
+    let query =
+        Query::between(admission.caller().role, Some(began.minus(causes::RECENT_CHANGES)), Some(began), MAX_CHANGES);
     let query = Query { kinds: causes::CHANGE_KINDS.into(), ..query };
     let changes = state.observer().timeline(query).await.unwrap_or_default();
     let alerts = state.observer().alerts.borrow().clone();

@@ -10,7 +10,7 @@ use skep_access::Intent;
 use skep_api::join_token::{CreateRequest, Created, JoinToken};
 use skep_os::clock::now;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::Result;
 use crate::extract::{GoJson, Path};
 use crate::route::{Need, Route, delete, doc, get, post};
@@ -35,15 +35,15 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<JoinToken>>> 
     Ok(Json(state.node().join_tokens()?.iter().map(|token| JoinToken::new(token, at)).collect()))
 }
 
-async fn create(door: Door, GoJson(body): GoJson<CreateRequest>) -> Result<(StatusCode, Json<Created>)> {
+async fn create(admission: Admission, GoJson(body): GoJson<CreateRequest>) -> Result<(StatusCode, Json<Created>)> {
     let role = skep_api::node::role(&body.role)?;
     let life = (body.ttl_seconds != 0).then(|| Duration::from_secs(body.ttl_seconds));
     let uses = (body.uses != 0).then_some(body.uses);
-    let reply = door.write(Intent::CreateJoinToken { role, life, uses }).await?;
+    let reply = admission.write(Intent::CreateJoinToken { role, life, uses }).await?;
     Ok((StatusCode::CREATED, Json(Created { id: reply.id, token: reply.join_token })))
 }
 
-async fn remove(door: Door, Path(reference): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::RemoveJoinToken { reference }).await?;
+async fn remove(admission: Admission, Path(reference): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::RemoveJoinToken { reference }).await?;
     Ok(StatusCode::NO_CONTENT)
 }

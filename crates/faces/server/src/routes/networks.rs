@@ -20,7 +20,7 @@ use skep_model::{Labels, Timestamp};
 use skep_node::NodeError;
 use skep_os::clock::now;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path};
 use crate::patterns::Patterns;
@@ -274,14 +274,14 @@ fn emit_event(state: &ServerState, action: &str, id: &str, name: &str, driver: &
 
 async fn create(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     GoJson(body): GoJson<CreateRequest>,
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
     let body = body.with_ip_versions(&state.about().default_network_options)?;
     let warning = body.warning().unwrap_or_default();
     let id = match body.into_spec()? {
-        CreateSpec::Local(_) if !door.is_admin() => {
-            return Err(door.refusal("only an admin may create a network of one host"));
+        CreateSpec::Local(_) if !admission.is_admin() => {
+            return Err(admission.refusal("only an admin may create a network of one host"));
         }
         CreateSpec::Local(spec) => {
             if state.node().network_inspect(&spec.name).is_ok_and(|network| network.spec.name == spec.name) {
@@ -297,15 +297,15 @@ async fn create(
                 return Err(ApiError::new(StatusCode::FORBIDDEN, text));
             }
             let default_options = state.about().default_network_options.get(&spec.driver).cloned().unwrap_or_default();
-            door.write(Intent::CreateNetwork { spec: Box::new(spec), default_options }).await?.id
+            admission.write(Intent::CreateNetwork { spec: Box::new(spec), default_options }).await?.id
         }
     };
     Ok((StatusCode::CREATED, Json(CreateResponse { id, warning })))
 }
 
-async fn remove(State(state): State<ServerState>, door: Door, Path(id): Path<String>) -> Result<StatusCode> {
+async fn remove(State(state): State<ServerState>, admission: Admission, Path(id): Path<String>) -> Result<StatusCode> {
     // An operator's networks are all the swarm's.
-    let found = if door.is_admin() { Some(find(&state, &id)?) } else { None };
+    let found = if admission.is_admin() { Some(find(&state, &id)?) } else { None };
     let reference = match found {
         None => id,
         Some(Found::Swarm(network)) => network.id.to_string(),
@@ -316,7 +316,7 @@ async fn remove(State(state): State<ServerState>, door: Door, Path(id): Path<Str
             return Ok(StatusCode::NO_CONTENT);
         }
     };
-    door.write(Intent::RemoveNetwork { reference }).await?;
+    admission.write(Intent::RemoveNetwork { reference }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -367,7 +367,7 @@ async fn disconnect(
     Ok(StatusCode::OK)
 }
 
-async fn prune(State(state): State<ServerState>, door: Door, query: Params) -> Result<Json<PruneReport>> {
+async fn prune(State(state): State<ServerState>, admission: Admission, query: Params) -> Result<Json<PruneReport>> {
     let filters = query.filters()?;
     filters.validate(&["label", "label!", "until"])?;
     let until = filters.until(now())?;
@@ -412,7 +412,7 @@ async fn prune(State(state): State<ServerState>, door: Door, query: Params) -> R
     // `clusterNetworksPrune`).
     let swarms = if state.node().view().is_ok() { state.node().network_list()? } else { Vec::new() };
     for network in swarms.into_iter().filter(|n| !n.spec.ingress && chosen(&n.spec.labels, n.meta.created_at)) {
-        if door.write(Intent::RemoveNetwork { reference: network.id.to_string() }).await.is_ok() {
+        if admission.write(Intent::RemoveNetwork { reference: network.id.to_string() }).await.is_ok() {
             report.networks_deleted.get_or_insert_default().push(network.spec.name);
         }
     }

@@ -10,7 +10,7 @@ use skep_access::Intent;
 use skep_api::node::{Node, NodeSpec, role, role_word};
 
 use super::swarm::object_version;
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::Result;
 use crate::extract::{GoJson, Params, Path};
 use crate::route::{Need, Route, delete, get, post};
@@ -67,17 +67,17 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Re
 }
 
 async fn update(
-    door: Door,
+    admission: Admission,
     Path(reference): Path<String>,
     query: Params,
     GoJson(body): GoJson<NodeSpec>,
 ) -> Result<StatusCode> {
     let version = object_version(&query, "node")?;
-    door.write(Intent::UpdateNode { reference, version, spec: body.try_into()? }).await?;
+    admission.write(Intent::UpdateNode { reference, version, spec: body.try_into()? }).await?;
     Ok(StatusCode::OK)
 }
 
-async fn remove(door: Door, Path(reference): Path<String>, query: Params) -> Result<StatusCode> {
-    door.write(Intent::RemoveNode { reference, force: query.flag("force") }).await?;
+async fn remove(admission: Admission, Path(reference): Path<String>, query: Params) -> Result<StatusCode> {
+    admission.write(Intent::RemoveNode { reference, force: query.flag("force") }).await?;
     Ok(StatusCode::OK)
 }

@@ -8,7 +8,7 @@ use skep_api::backup::PolicyRequest;
 use skep_api::volume_home::Effect;
 use skep_model::monitoring::overview::BackupStatus;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::Result;
 use crate::extract::{OwnJson, Path};
 use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
@@ -32,11 +32,11 @@ async fn status(State(state): State<ServerState>) -> Result<Json<BackupStatus>> 
 }
 
 async fn set_policy(
-    door: Door,
+    admission: Admission,
     Path(volume): Path<String>,
     OwnJson(body): OwnJson<PolicyRequest>,
 ) -> Result<Json<Effect>> {
     let requested = ProtectionRequest { volume, schedule: body.schedule, retention: body.keep, standby: body.standby };
-    let reply = door.write(Intent::SetProtection(Box::new(requested))).await?;
+    let reply = admission.write(Intent::SetProtection(Box::new(requested))).await?;
     Ok(Json(Effect { consequences: reply.warnings, ..Effect::default() }))
 }

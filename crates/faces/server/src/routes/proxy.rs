@@ -9,7 +9,7 @@ use skep_model::routing::proxy::{ProxySettings, ProxyStatus};
 use skep_model::routing::take_over::{Import, Probe, ProbeAnswer};
 
 use super::stacks::progress::lagging_hosts;
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::Result;
 use crate::route::{Forward, Need, Route, doc, get, post};
 use crate::state::ServerState;
@@ -46,9 +46,9 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn status(State(state): State<ServerState>, door: Door) -> Result<Json<ProxyStatus>> {
+async fn status(State(state): State<ServerState>, admission: Admission) -> Result<Json<ProxyStatus>> {
     let mut status = state.node().proxy_status()?;
-    if !door.is_admin() {
+    if !admission.is_admin() {
         skep_access::redact::proxy_status(&mut status);
     }
     Ok(Json(status))
@@ -56,19 +56,23 @@ async fn status(State(state): State<ServerState>, door: Door) -> Result<Json<Pro
 
 async fn update(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Json(changes): Json<Changes>,
 ) -> Result<Json<ProxyStatus>> {
-    let reply = door.write(Intent::UpdateProxySettings(changes)).await?;
+    let reply = admission.write(Intent::UpdateProxySettings(changes)).await?;
     let status = state.node().proxy_status()?;
     Ok(Json(ProxyStatus { warnings: [reply.warnings, status.warnings].concat(), ..status }))
 }
 
-async fn import(State(state): State<ServerState>, door: Door, Json(import): Json<Import>) -> Result<Json<ProxyStatus>> {
+async fn import(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Json(import): Json<Import>,
+) -> Result<Json<ProxyStatus>> {
     if import.dry_run {
         return Ok(Json(state.node().proxy_preview(import)?));
     }
-    let reply = door.write(Intent::ImportProxy(Box::new(import))).await?;
+    let reply = admission.write(Intent::ImportProxy(Box::new(import))).await?;
     Ok(Json(ProxyStatus { warnings: reply.warnings, ..state.node().proxy_status()? }))
 }
 

@@ -8,7 +8,7 @@ use skep_model::admin::quota::Quota;
 use skep_model::monitoring::overview::{QuotaAmounts, QuotaRow};
 use skep_model::resource::ResourceKey;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::Result;
 use crate::extract::{OwnJson, Path};
 use crate::route::{FORM_BYTES, Need, Route, delete, doc, get, post};
@@ -30,12 +30,12 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<QuotaRow>>> {
     Ok(Json(quota_rows(&state.node().view()?)))
 }
 
-async fn set(door: Door, Path(stack): Path<String>, OwnJson(limits): OwnJson<QuotaAmounts>) -> Result<()> {
+async fn set(admission: Admission, Path(stack): Path<String>, OwnJson(limits): OwnJson<QuotaAmounts>) -> Result<()> {
     let QuotaAmounts { nano_cpus, memory_bytes, replicas } = limits;
-    door.write(Intent::SetQuota { stack, quota: Quota { nano_cpus, memory_bytes, replicas } }).await.map(drop)
+    admission.write(Intent::SetQuota { stack, quota: Quota { nano_cpus, memory_bytes, replicas } }).await.map(drop)
 }
 
-async fn remove(door: Door, Path(stack): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::RemoveResource(ResourceKey::of::<Quota>(&stack))).await?;
+async fn remove(admission: Admission, Path(stack): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::RemoveResource(ResourceKey::of::<Quota>(&stack))).await?;
     Ok(StatusCode::NO_CONTENT)
 }

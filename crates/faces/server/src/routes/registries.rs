@@ -15,7 +15,7 @@ use skep_model::containers::reference::Reference;
 use skep_model::containers::registry_login::RegistryLogin;
 use skep_model::containers::secret::SecretBytes;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Params, Path};
 use crate::route::{Need, Route, delete, doc, get, post};
@@ -82,25 +82,25 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<LoginRow>>> {
     Ok(Json(state.node().view()?.all::<RegistryLogin>().map(|stored| row(stored.spec.clone())).collect()))
 }
 
-async fn write(door: Door, intent: Intent) -> Result<Json<ChoreReply>> {
-    Ok(Json(ChoreReply { warnings: door.write(intent).await?.warnings, ..ChoreReply::default() }))
+async fn write(admission: Admission, intent: Intent) -> Result<Json<ChoreReply>> {
+    Ok(Json(ChoreReply { warnings: admission.write(intent).await?.warnings, ..ChoreReply::default() }))
 }
 
 async fn log_in(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     OwnJson(login): OwnJson<LoginRow>,
 ) -> Result<Json<ChoreReply>> {
     let LoginRow { registry, stack, username, password } = login;
-    skep_access::check_login(&door.caller().role, &stack, &registry).map_err(skep_node::node_error)?;
+    skep_access::check_login(&admission.caller().role, &stack, &registry).map_err(skep_node::node_error)?;
     let serveraddress = registry.clone();
     let given = RegistryAuth { username: username.clone(), password, serveraddress, ..RegistryAuth::default() };
     let auth = encode(&registry, &given);
     let refused = |error| ApiError::invalid(format!("the login was not stored: {}", ApiError::from(error).message));
     state.images().login(given).await.map_err(refused)?;
-    write(door, Intent::StoreLogin(Box::new(RegistryLogin { stack, registry, username, auth }))).await
+    write(admission, Intent::StoreLogin(Box::new(RegistryLogin { stack, registry, username, auth }))).await
 }
 
-async fn log_out(door: Door, Path(registry): Path<String>, query: Params) -> Result<Json<ChoreReply>> {
-    write(door, Intent::RemoveLogin { stack: query.text("stack").to_owned(), registry }).await
+async fn log_out(admission: Admission, Path(registry): Path<String>, query: Params) -> Result<Json<ChoreReply>> {
+    write(admission, Intent::RemoveLogin { stack: query.text("stack").to_owned(), registry }).await
 }

@@ -5,7 +5,7 @@ use axum::extract::State;
 use skep_model::monitoring::overview::SearchHit;
 use skep_monitor::search::MAX_TEXT_BYTES;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Need, Route, doc, get};
@@ -21,8 +21,8 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn search(State(state): State<ServerState>, door: Door, query: Params) -> Result<Json<Vec<SearchHit>>> {
-    let (view, role, text) = (state.node().view()?, door.caller().role, query.text("q").to_owned());
+async fn search(State(state): State<ServerState>, admission: Admission, query: Params) -> Result<Json<Vec<SearchHit>>> {
+    let (view, role, text) = (state.node().view()?, admission.caller().role, query.text("q").to_owned());
     if text.len() > MAX_TEXT_BYTES {
         return Err(ApiError::invalid(format!("the text to search for has more than {MAX_TEXT_BYTES} bytes")));
     }

@@ -10,7 +10,7 @@ use skep_api::secret::{Blob, BlobSpec, Parts};
 use skep_model::Labels;
 
 use super::swarm::object_version;
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::Result;
 use crate::extract::{GoJson, Params, Path};
 use crate::route::{Need, Route, delete, get, post};
@@ -19,18 +19,18 @@ use crate::state::ServerState;
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/secrets", Need::Read, list_secrets),
-        post("/secrets/create", Need::Secret, |door, GoJson(body)| create(BlobKind::Secret, door, body)),
+        post("/secrets/create", Need::Secret, |admission, GoJson(body)| create(BlobKind::Secret, admission, body)),
         get("/secrets/{id}", Need::Read, inspect_secret),
-        delete("/secrets/{id}", Need::Secret, |door, Path(id)| remove(BlobKind::Secret, door, id)),
-        post("/secrets/{id}/update", Need::Secret, |door, Path(id), query, GoJson(body)| {
-            update(BlobKind::Secret, door, id, query, body)
+        delete("/secrets/{id}", Need::Secret, |admission, Path(id)| remove(BlobKind::Secret, admission, id)),
+        post("/secrets/{id}/update", Need::Secret, |admission, Path(id), query, GoJson(body)| {
+            update(BlobKind::Secret, admission, id, query, body)
         }),
         get("/configs", Need::Read, list_configs),
-        post("/configs/create", Need::Config, |door, GoJson(body)| create(BlobKind::Config, door, body)),
+        post("/configs/create", Need::Config, |admission, GoJson(body)| create(BlobKind::Config, admission, body)),
         get("/configs/{id}", Need::Read, inspect_config),
-        delete("/configs/{id}", Need::Config, |door, Path(id)| remove(BlobKind::Config, door, id)),
-        post("/configs/{id}/update", Need::Config, |door, Path(id), query, GoJson(body)| {
-            update(BlobKind::Config, door, id, query, body)
+        delete("/configs/{id}", Need::Config, |admission, Path(id)| remove(BlobKind::Config, admission, id)),
+        post("/configs/{id}/update", Need::Config, |admission, Path(id), query, GoJson(body)| {
+            update(BlobKind::Config, admission, id, query, body)
         }),
     ]
 }
@@ -68,20 +68,28 @@ async fn inspect_config(State(state): State<ServerState>, Path(id): Path<String>
     Ok(Json((&state.node().config_inspect(&id)?).into()))
 }
 
-async fn create(kind: BlobKind, door: Door, body: BlobSpec) -> Result<(StatusCode, Json<Value>)> {
+async fn create(kind: BlobKind, admission: Admission, body: BlobSpec) -> Result<(StatusCode, Json<Value>)> {
     let Parts { name, labels, data, templating } = body.into_parts()?;
     let intent = Intent::CreateBlob { kind, name, labels, data: data.unwrap_or_default(), templating };
-    Ok((StatusCode::CREATED, Json(json!({ "ID": door.write(intent).await?.id }))))
+    Ok((StatusCode::CREATED, Json(json!({ "ID": admission.write(intent).await?.id }))))
 }
 
-async fn update(kind: BlobKind, door: Door, reference: String, query: Params, body: BlobSpec) -> Result<StatusCode> {
+async fn update(
+    kind: BlobKind,
+    admission: Admission,
+    reference: String,
+    query: Params,
+    body: BlobSpec,
+) -> Result<StatusCode> {
     let version = object_version(&query, kind.noun())?;
     let Parts { name, labels, data, .. } = body.into_parts()?;
-    door.write(Intent::UpdateBlob { kind, reference, version, name, labels, data: data.unwrap_or_default() }).await?;
+    admission
+        .write(Intent::UpdateBlob { kind, reference, version, name, labels, data: data.unwrap_or_default() })
+        .await?;
     Ok(StatusCode::OK)
 }
 
-async fn remove(kind: BlobKind, door: Door, reference: String) -> Result<StatusCode> {
-    door.write(Intent::RemoveBlob { kind, reference }).await?;
+async fn remove(kind: BlobKind, admission: Admission, reference: String) -> Result<StatusCode> {
+    admission.write(Intent::RemoveBlob { kind, reference }).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -20,7 +20,7 @@ use skep_store::View;
 
 use super::swarm::object_version;
 use super::tasks::{LogsOf, task_logs_response};
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path, registry_auth_text};
 use crate::route::{Need, Route, delete, doc, get, post};
@@ -126,7 +126,7 @@ async fn newest_image(State(state): State<ServerState>, Path(id): Path<String>) 
 
 async fn create(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Extension(api): Extension<ApiVersion>,
     headers: HeaderMap,
     GoJson(body): GoJson<ServiceSpec>,
@@ -135,13 +135,13 @@ async fn create(
     state.node().view()?;
     let unknown_words = body.unknown_words();
     let intent = Intent::CreateService { spec: parse_spec(body, &headers)?, pin_image: api < CLIENTS_PIN_SINCE };
-    let Reply { id, warnings, .. } = door.write(intent).await?;
+    let Reply { id, warnings, .. } = admission.write(intent).await?;
     Ok((StatusCode::CREATED, Json(ServiceCreateResponse { id, warnings: [unknown_words, warnings].concat() })))
 }
 
 async fn update(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Extension(api): Extension<ApiVersion>,
     Path(reference): Path<String>,
     query: Params,
@@ -166,7 +166,7 @@ async fn update(
         "previous" => Intent::RollBackService { reference, version },
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other}"))),
     };
-    let warnings = [unknown_words, door.write(intent).await?.warnings].concat();
+    let warnings = [unknown_words, admission.write(intent).await?.warnings].concat();
     Ok(Json(ServiceUpdateResponse { warnings: Some(warnings).filter(|warnings| !warnings.is_empty()) }))
 }
 
@@ -197,8 +197,8 @@ async fn check(GoJson(body): GoJson<ServiceSpec>) -> Result<Json<ServiceSpec>> {
     Ok(Json((&spec).into()))
 }
 
-async fn remove(door: Door, Path(reference): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::RemoveService { reference }).await?;
+async fn remove(admission: Admission, Path(reference): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::RemoveService { reference }).await?;
     Ok(StatusCode::OK)
 }
 

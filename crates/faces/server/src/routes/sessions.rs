@@ -21,11 +21,11 @@ use skep_node::{audit, node_error};
 use skep_os::clock::now;
 use skep_store::View;
 
+use crate::admission::Admission;
 use crate::auth::oidc::Provider;
 use crate::auth::second_factor::{self, Attempts};
 use crate::auth::session::Session;
 use crate::auth::{Caller, password};
-use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Params, Path, header};
 use crate::gate::limit_audit_rate;
@@ -182,8 +182,8 @@ async fn enrolment(query: Params, headers: HeaderMap) -> Result<Json<Enrolment>>
     second_factor::enrolment(&format!("{:.64}@{host:.64}", query.text("name"))).map(Json)
 }
 
-async fn list(State(state): State<ServerState>, door: Door) -> Result<Json<Vec<SessionRow>>> {
-    let (view, caller) = (state.node().view()?, door.caller());
+async fn list(State(state): State<ServerState>, admission: Admission) -> Result<Json<Vec<SessionRow>>> {
+    let (view, caller) = (state.node().view()?, admission.caller());
     let own = view.all::<OpenSession>().filter(|open| caller.manages_sessions_of(&open.spec.user));
     let rows =
         own.filter(|open| Session::is_open(&view, open.name, open.spec, now())).map(|Stored { name, spec, .. }| {
@@ -200,8 +200,8 @@ async fn list(State(state): State<ServerState>, door: Door) -> Result<Json<Vec<S
     Ok(Json(rows.collect()))
 }
 
-async fn end_named(door: Door, Path(reference): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::EndSessions { reference }).await.map(|_| StatusCode::NO_CONTENT)
+async fn end_named(admission: Admission, Path(reference): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::EndSessions { reference }).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 /// The provider accepts only the URLs that were registered with it.
@@ -248,20 +248,20 @@ async fn inspect(State(state): State<ServerState>, caller: Option<Extension<Call
     Json(Identity { name, role, recovery_codes: factor.map(|factor| factor.recovery_digests.len()) })
 }
 
-async fn end(door: Door) -> Result<()> {
-    door.write(Intent::EndSession).await.map(drop)
+async fn end(admission: Admission) -> Result<()> {
+    admission.write(Intent::EndSession).await.map(drop)
 }
 
 /// Ends all sessions of the account.
 async fn change_password(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     client: Option<Extension<IpAddr>>,
     OwnJson(body): OwnJson<PasswordChange>,
 ) -> Result<()> {
-    let caller = door.caller();
+    let caller = admission.caller();
     let name = caller.own_account().map_err(node_error)?;
     let Extension(client) = client.ok_or_else(|| ApiError::invalid("the session has no account"))?;
     let verified_hash = check_password(&state.node().view()?, name, body.current, client).await?.password_hash;
-    door.write(Intent::ChangePassword { verified_hash, new_hash: password::hash(body.new).await? }).await.map(drop)
+    admission.write(Intent::ChangePassword { verified_hash, new_hash: password::hash(body.new).await? }).await.map(drop)
 }

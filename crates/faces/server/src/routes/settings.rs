@@ -7,7 +7,7 @@ use skep_access::Intent;
 use skep_api::settings::{Changes, Dashboard, Setting};
 use skep_model::admin::settings;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::OwnJson;
 use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
@@ -39,11 +39,15 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<Setting>>> {
 }
 
 /// Null restores a default.
-async fn update(State(state): State<ServerState>, door: Door, OwnJson(changes): OwnJson<Changes>) -> Result<()> {
+async fn update(
+    State(state): State<ServerState>,
+    admission: Admission,
+    OwnJson(changes): OwnJson<Changes>,
+) -> Result<()> {
     if let Some(Some(value)) = changes.get(settings::NETWORK_ENCRYPTION.key) {
         super::doctor::check_encryption(&state, value).await?;
     }
-    door.write(Intent::UpdateSettings(changes)).await.map(drop)
+    admission.write(Intent::UpdateSettings(changes)).await.map(drop)
 }
 
 async fn dashboard(State(state): State<ServerState>) -> Result<Json<Dashboard>> {

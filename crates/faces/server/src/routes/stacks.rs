@@ -24,7 +24,7 @@ use skep_os::clock::now;
 use skep_store::View;
 use skep_translate::starters::{self, Starter};
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path};
 use crate::route::{Need, Route, delete, doc, get};
@@ -115,14 +115,18 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<StackRow>>> {
     Ok(Json(rows))
 }
 
-async fn inspect(State(state): State<ServerState>, door: Door, Path(name): Path<String>) -> Result<Json<StackDetail>> {
+async fn inspect(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Path(name): Path<String>,
+) -> Result<Json<StackDetail>> {
     let view = state.node().view()?;
     let mut detail = stacks::detail(&view, &name, now()).ok_or_else(|| no_stack(&name))?;
     if state.node().managers().leader.is_none() {
         skep_monitor::leaderless::doubt_state(&mut detail.stack.health);
     }
     let rollback_to = rollback_target(&view, &name).unwrap_or(0);
-    Ok(Json(StackDetail { rollback_to, may_deploy: may_deploy(&door.caller().role, &name), ..detail }))
+    Ok(Json(StackDetail { rollback_to, may_deploy: may_deploy(&admission.caller().role, &name), ..detail }))
 }
 
 async fn history(State(state): State<ServerState>, Path(name): Path<String>) -> Result<Json<Vec<RevisionRow>>> {
@@ -149,13 +153,13 @@ async fn files(
 
 async fn remove(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
 ) -> Result<StatusCode> {
     let node = state.node();
     let mut changes = node.changes();
-    node.stack_remove(&door.caller(), &name).await.map_err(|error| door.error(error))?;
+    node.stack_remove(&admission.caller(), &name).await.map_err(|error| admission.error(error))?;
     let removal = async {
         while query.flag("wait") && is_being_removed(&node.view()?, &name) && changes.changed().await.is_ok() {}
         Ok(StatusCode::NO_CONTENT)

@@ -10,7 +10,7 @@ use skep_model::error::RpcCode;
 use skep_model::nodes::cluster::ClusterSpec;
 use skep_node::RootRequest;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params};
 use crate::route::{Need, Route, get, post};
@@ -114,7 +114,7 @@ async fn inspect(State(state): State<ServerState>) -> Result<Json<Swarm>> {
 
 async fn update(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     query: Params,
     GoJson(body): GoJson<SwarmSpec>,
 ) -> Result<StatusCode> {
@@ -129,7 +129,7 @@ async fn update(
         cert_pem: body.ca_config.signing_ca_cert.clone(),
         key_pem: body.ca_config.signing_ca_key.clone(),
     };
-    door.write(Intent::UpdateSwarm { version, spec: Box::new(body.into_model(&current)?), rotate, root }).await?;
+    admission.write(Intent::UpdateSwarm { version, spec: Box::new(body.into_model(&current)?), rotate, root }).await?;
     Ok(StatusCode::OK)
 }
 

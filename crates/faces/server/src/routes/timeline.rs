@@ -11,7 +11,7 @@ use skep_model::nodes::crash::CrashReport;
 use skep_monitor::timeline::Query;
 use skep_os::clock::now;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Forward, Need, Route, doc, get, post};
@@ -53,7 +53,11 @@ pub(super) fn times(query: &Params) -> Result<(Option<Timestamp>, Option<Timesta
     }
 }
 
-async fn list(State(state): State<ServerState>, door: Door, query: Params) -> Result<Json<Vec<TimelineEntry>>> {
+async fn list(
+    State(state): State<ServerState>,
+    admission: Admission,
+    query: Params,
+) -> Result<Json<Vec<TimelineEntry>>> {
     state.node().view()?;
     let (since, until) = times(&query)?;
     let kinds = Vec::from_iter(query.text("kind").split_terminator(',').map(EntryKind::from));
@@ -68,7 +72,7 @@ async fn list(State(state): State<ServerState>, door: Door, query: Params) -> Re
         subject: query.text("subject").to_owned(),
         kinds,
         search: query.text("search").to_owned(),
-        ..Query::between(door.caller().role, since, until, limit)
+        ..Query::between(admission.caller().role, since, until, limit)
     };
     let entries = state.observer().timeline(query).await;
     entries.map(Json).map_err(|error| ApiError::internal(format!("cannot read the timeline: {error}")))

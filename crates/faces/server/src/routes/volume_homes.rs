@@ -10,7 +10,7 @@ use skep_model::monitoring::overview::{DrainPreview, VolumeRow};
 use skep_monitor::volumes;
 use skep_os::clock::now;
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Path};
 use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
@@ -75,60 +75,60 @@ async fn drain_preview(State(state): State<ServerState>, Path(node): Path<String
 }
 
 async fn move_to(
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     OwnJson(MoveRequest { node }): OwnJson<MoveRequest>,
 ) -> Result<(StatusCode, Json<Effect>)> {
-    Ok((StatusCode::ACCEPTED, submit(&door, Intent::MoveVolume { name, node }, false).await?))
+    Ok((StatusCode::ACCEPTED, submit(&admission, Intent::MoveVolume { name, node }, false).await?))
 }
 
-async fn cancel(door: Door, Path(name): Path<String>) -> Result<Json<Effect>> {
-    submit(&door, Intent::CancelVolumeWork { name }, false).await
+async fn cancel(admission: Admission, Path(name): Path<String>) -> Result<Json<Effect>> {
+    submit(&admission, Intent::CancelVolumeWork { name }, false).await
 }
 
 async fn promote(
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     OwnJson(CopyRequest { node, copy, dry_run }): OwnJson<CopyRequest>,
 ) -> Result<Json<Effect>> {
     let copy = Some(copy).filter(|key| !key.is_empty());
-    submit(&door, Intent::PromoteVolume { name, node, copy }, dry_run).await
+    submit(&admission, Intent::PromoteVolume { name, node, copy }, dry_run).await
 }
 
 async fn forget(
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     OwnJson(ForgetRequest { dry_run }): OwnJson<ForgetRequest>,
 ) -> Result<Json<Effect>> {
-    submit(&door, Intent::ForgetVolume { name }, dry_run).await
+    submit(&admission, Intent::ForgetVolume { name }, dry_run).await
 }
 
 async fn undo(
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     OwnJson(SetAsideRequest { copy, dry_run }): OwnJson<SetAsideRequest>,
 ) -> Result<Json<Effect>> {
-    submit(&door, Intent::UndoVolume { name, copy }, dry_run).await
+    submit(&admission, Intent::UndoVolume { name, copy }, dry_run).await
 }
 
 async fn purge(
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     OwnJson(SetAsideRequest { copy, dry_run }): OwnJson<SetAsideRequest>,
 ) -> Result<Json<Effect>> {
-    submit(&door, Intent::PurgeVolume { name, copy }, dry_run).await
+    submit(&admission, Intent::PurgeVolume { name, copy }, dry_run).await
 }
 
 async fn discard(
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     OwnJson(CopyRequest { node, copy, dry_run }): OwnJson<CopyRequest>,
 ) -> Result<Json<Effect>> {
     let copy = Some(copy).filter(|key| !key.is_empty());
-    submit(&door, Intent::DiscardCopies { name, node, copy }, dry_run).await
+    submit(&admission, Intent::DiscardCopies { name, node, copy }, dry_run).await
 }
 
-async fn submit(door: &Door, intent: Intent, is_dry_run: bool) -> Result<Json<Effect>> {
-    let reply = door.write_or_try(intent, is_dry_run).await?;
+async fn submit(admission: &Admission, intent: Intent, is_dry_run: bool) -> Result<Json<Effect>> {
+    let reply = admission.write_or_try(intent, is_dry_run).await?;
     Ok(Json(Effect { node_id: reply.id, consequences: reply.warnings }))
 }

@@ -26,7 +26,7 @@ use skep_store::View;
 
 use self::hosts::{Host, TAR, json_parameter, tar_response, upload};
 use self::lines::{LINES, Progress};
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Params, Path};
 use crate::route::{FORM_BYTES, Need, Route, doc, post};
@@ -73,58 +73,67 @@ fn source(reading: &Reading, is_given_up: bool) -> Source {
     Source { name: reading.name.clone(), marker: reading.marker.clone(), max_pause: reading.max_pause, is_given_up }
 }
 
-async fn import(State(state): State<ServerState>, door: Door, query: Params, body: Body) -> Result<Json<Effect>> {
-    let work = Work::plan(&state, &door, Transfer::Import(destination(json_parameter(&query, "target")?)))?;
+async fn import(
+    State(state): State<ServerState>,
+    admission: Admission,
+    query: Params,
+    body: Body,
+) -> Result<Json<Effect>> {
+    let work = Work::plan(&state, &admission, Transfer::Import(destination(json_parameter(&query, "target")?)))?;
     if query.flag("dry-run") {
         return Ok(Json(Effect { node_id: work.plan.node.to_string(), consequences: Vec::new() }));
     }
     work.host().stage_tar(&work.stage, upload(body)).await?;
-    work.complete(&door).await.map(Json)
+    work.complete(&admission).await.map(Json)
 }
 
 async fn export(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
 ) -> Result<Response> {
-    let reading = plan_export(&state.node().view()?, &door.caller(), &name, query.text("node"))
-        .map_err(|denied| door.error(node_error(denied)))?;
+    let reading = plan_export(&state.node().view()?, &admission.caller(), &name, query.text("node"))
+        .map_err(|denied| admission.error(node_error(denied)))?;
     state.node().audit().note("volume.export", &name);
     Host { state: &state, id: &reading.node }.read(source(&reading, false)).await.map(tar_response)
 }
 
 async fn copy(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(from): Path<String>,
     OwnJson(target): OwnJson<TransferTarget>,
 ) -> Result<Response> {
-    copy_with_progress(&state, door, Transfer::Copy { from, to: destination(target) })
+    copy_with_progress(&state, admission, Transfer::Copy { from, to: destination(target) })
 }
 
 async fn rename(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(from): Path<String>,
     OwnJson(target): OwnJson<TransferTarget>,
 ) -> Result<Response> {
-    copy_with_progress(&state, door, Transfer::Rename { from, to: destination(target) })
+    copy_with_progress(&state, admission, Transfer::Rename { from, to: destination(target) })
 }
 
-fn copy_with_progress(state: &ServerState, door: Door, transfer: Transfer) -> Result<Response> {
-    let work = Work::plan(state, &door, transfer)?;
-    Ok(lines::respond(state, |progress| Box::pin(async move { work.copy(&door, progress).await })))
+fn copy_with_progress(state: &ServerState, admission: Admission, transfer: Transfer) -> Result<Response> {
+    let work = Work::plan(state, &admission, transfer)?;
+    Ok(lines::respond(state, |progress| Box::pin(async move { work.copy(&admission, progress).await })))
 }
 
-async fn keep(State(state): State<ServerState>, door: Door, Path(name): Path<String>) -> Result<Json<Effect>> {
-    keep_copy(&state, &door, &name).await.map(Json)
+async fn keep(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Path(name): Path<String>,
+) -> Result<Json<Effect>> {
+    keep_copy(&state, &admission, &name).await.map(Json)
 }
 
 /// Has the home copy a volume at one moment, and set that copy aside for a day. The volume's tasks go on.
-pub(crate) async fn keep_copy(state: &ServerState, door: &Door, name: &str) -> Result<Effect> {
-    let work = Work::plan(state, door, Transfer::KeepCopy { name: name.to_owned() })?;
-    Box::pin(work.copy(door, Box::new(|_, _| ()))).await
+pub(crate) async fn keep_copy(state: &ServerState, admission: &Admission, name: &str) -> Result<Effect> {
+    let work = Work::plan(state, admission, Transfer::KeepCopy { name: name.to_owned() })?;
+    Box::pin(work.copy(admission, Box::new(|_, _| ()))).await
 }
 
 /// A transfer that `access` has allowed.
@@ -136,9 +145,9 @@ struct Work {
 }
 
 impl Work {
-    fn plan(state: &ServerState, door: &Door, transfer: Transfer) -> Result<Self> {
-        let plan = plan_transfer(&state.node().view()?, &door.caller(), &transfer)
-            .map_err(|denied| door.error(node_error(denied)))?;
+    fn plan(state: &ServerState, admission: &Admission, transfer: Transfer) -> Result<Self> {
+        let plan = plan_transfer(&state.node().view()?, &admission.caller(), &transfer)
+            .map_err(|denied| admission.error(node_error(denied)))?;
         let stage = Stage {
             name: plan.name.clone(),
             marker: Marker::staged(VolumeId::from_bits(rand::random())),
@@ -152,7 +161,7 @@ impl Work {
         Host { state: &self.state, id: &self.plan.node }
     }
 
-    async fn copy(&self, door: &Door, progress: Progress) -> Result<Effect> {
+    async fn copy(&self, admission: &Admission, progress: Progress) -> Result<Effect> {
         let reading =
             self.plan.source.as_ref().ok_or_else(|| ApiError::internal("a copy was planned without a source"))?;
         let source = source(reading, matches!(self.transfer, Transfer::Rename { .. }));
@@ -167,11 +176,11 @@ impl Work {
             });
             self.host().stage_tar(&self.stage, Box::pin(counted)).await?;
         }
-        self.complete(door).await
+        self.complete(admission).await
     }
 
     /// Records the staged files, and waits until they are in use.
-    async fn complete(&self, door: &Door) -> Result<Effect> {
+    async fn complete(&self, admission: &Admission) -> Result<Effect> {
         let key = self.stage.marker.key();
         let is_reported = |view: &View| {
             view.get::<HostVolumes>(self.plan.node.as_str()).is_some_and(|host| host.spec.set_aside.contains_key(&key))
@@ -182,8 +191,8 @@ impl Work {
             plan: Box::new(self.plan.clone()),
             staged: self.stage.marker.clone(),
         };
-        let written = match door.check_again() {
-            Ok(()) => door.write(intent).await,
+        let written = match admission.check_again() {
+            Ok(()) => admission.write(intent).await,
             Err(refusal) => Err(refusal),
         };
         // After any other error the write may still take effect, and would need the files.

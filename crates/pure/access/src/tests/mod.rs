@@ -39,7 +39,7 @@ use skep_model::{ClusterId, Labels, STACK_LABEL, Timestamp};
 use skep_store::{Batch, Change, Format, Store, View};
 
 use crate::{
-    Admitted, BlobKind, Caller, Denied, Errand, Facts, FoundImage, ImageLookup, Intent, Listing, RegistryAuthFrom,
+    Admitted, BlobKind, Caller, Denied, FactRequest, Facts, FoundImage, ImageLookup, Intent, Listing, RegistryAuthFrom,
     TargetContent, admit,
 };
 
@@ -53,7 +53,7 @@ struct Swarm {
     resolved: Vec<String>,
     /// Raising it moves every tag in the registry.
     pushes: u64,
-    /// The host's answers to [`Errand::FindMeanings`]. Other images are unknown.
+    /// The host's answers to [`FactRequest::FindMeanings`]. Other images are unknown.
     meanings: BTreeMap<String, crate::Meaning>,
     /// The key of each backup target that was probed, by its URL.
     target_keys: BTreeMap<String, RecoveryKey>,
@@ -153,24 +153,24 @@ impl Swarm {
         let mut facts = Facts { now, id: u128::from(self.index), keys, ..Facts::default() };
         loop {
             match admit(self.view(), caller, intent, &facts) {
-                Err(Denied::Lacks(errand)) => self.run(errand, &mut facts),
+                Err(Denied::Lacks(fact_request)) => self.run(fact_request, &mut facts),
                 decided => return decided,
             }
         }
     }
 
-    fn run(&mut self, errand: Errand, facts: &mut Facts) {
-        match errand {
-            Errand::FindLocalNetworks(references) => {
+    fn run(&mut self, fact_request: FactRequest, facts: &mut Facts) {
+        match fact_request {
+            FactRequest::FindLocalNetworks(references) => {
                 for reference in references {
                     let name = reference.strip_prefix("id-of-").unwrap_or(&reference);
                     let found = ["host", "none", "mine"].contains(&name).then(|| name.to_owned());
                     facts.local_networks.insert(reference, found);
                 }
             }
-            Errand::FindProxyPorts => facts.proxy_ports = Some([443].into()),
-            Errand::SurveyVolume { name, query, .. } => _ = facts.surveys.insert((name, query), None),
-            Errand::LookUpImages(queries) => {
+            FactRequest::FindProxyPorts => facts.proxy_ports = Some([443].into()),
+            FactRequest::SurveyVolume { name, query, .. } => _ = facts.surveys.insert((name, query), None),
+            FactRequest::LookUpImages(queries) => {
                 for query in queries.into_keys() {
                     let name = query.image.familiar();
                     let digest = Some(format!("sha256:{:064}", self.pushes));
@@ -184,25 +184,25 @@ impl Swarm {
                     self.resolved.push(name);
                 }
             }
-            Errand::FindImagesOnNodes(images) => facts
+            FactRequest::FindImagesOnNodes(images) => facts
                 .images_on_nodes
                 .extend(images.into_iter().map(|query| (query.image.clone(), no_escalation::on_nodes(&query.image)))),
-            Errand::FindMeanings(queries) => {
+            FactRequest::FindMeanings(queries) => {
                 for query in queries {
                     let meaning = self.meanings.get(&query.image).cloned().unwrap_or(crate::Meaning::Unknown);
                     facts.meanings.insert(query.image, meaning);
                 }
             }
-            Errand::ResolveImage { image, .. } => {
+            FactRequest::ResolveImage { image, .. } => {
                 let found = ImageLookup::Found { digest: Some(format!("sha256:{}", "a".repeat(64))) };
                 facts.image = Some(if image.name().contains("lost") { ImageLookup::Failed } else { found });
                 self.resolved.push(image.familiar());
             }
-            Errand::CheckCertificate(bundle) => facts.certificates.push((bundle, Err("there is no key".into()))),
-            Errand::TryProxySettings(settings) => {
+            FactRequest::CheckCertificate(bundle) => facts.certificates.push((bundle, Err("there is no key".into()))),
+            FactRequest::TryProxySettings(settings) => {
                 facts.proxy_problems = Some(settings.into_values().filter(|value| value == "wrong").collect());
             }
-            Errand::ProbeTarget { target, key } => {
+            FactRequest::ProbeTarget { target, key } => {
                 let is_used = self.target_keys.contains_key(&target.to_string());
                 facts.target_content = Some(match self.target_keys.entry(target.to_string()).or_insert(key.clone()) {
                     own if *own != key => TargetContent::HasOtherKey,
@@ -210,10 +210,12 @@ impl Swarm {
                     _ => TargetContent::New,
                 });
             }
-            Errand::AddRecoveryKey(_) => facts.has_added_key = true,
-            Errand::ListSnapshots(_, names) => facts.listings.get_or_insert_default().extend(self.listings(names)),
-            Errand::TryToListSnapshots(_) => facts.listings = Some(self.listings(Vec::new())),
-            Errand::MakeSwarmKeys { .. } | Errand::MakeJoinToken { .. } => panic!("the tests of `node` have keys"),
+            FactRequest::AddRecoveryKey(_) => facts.has_added_key = true,
+            FactRequest::ListSnapshots(_, names) => facts.listings.get_or_insert_default().extend(self.listings(names)),
+            FactRequest::TryToListSnapshots(_) => facts.listings = Some(self.listings(Vec::new())),
+            FactRequest::MakeSwarmKeys { .. } | FactRequest::MakeJoinToken { .. } => {
+                panic!("the tests of `node` have keys")
+            }
         }
     }
 

@@ -90,7 +90,7 @@ enum VolumeStyle {
     ByName,
     /// Labelled with the service's stack, as by `docker stack deploy`.
     OfStack,
-    /// Labelled as if the door had confined it to the other stack.
+    /// Labelled as if admission control had confined it to the other stack.
     Forged,
     /// A folder of the host, by driver options.
     HostFolder,

@@ -245,8 +245,8 @@ fn is_busy(view: &View, service: &Service) -> bool {
         || matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
-/// Whether the door would refuse a new image. A backup at each due time would then push out the one from before the
-/// failure.
+/// Whether admission control would refuse a new image. A backup at each due time would then push out the one from
+/// before the failure.
 fn awaits_user(view: &View, service: &Service) -> bool {
     let Some(stack) = service.spec.labels.get(STACK_LABEL).and_then(|name| view.get::<Stack>(name)) else {
         let update = service.update_status.as_ref().map(|update| update.state);

@@ -40,7 +40,7 @@ pub(super) struct Residents {
     repelling: Vec<usize>,
 }
 
-/// The nodes that a pod's surroundings rule out, by reason, and its preferences among the others.
+/// The nodes that a pod's affinities and spread rules exclude, by reason, and its preferences among the others.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verdicts {
     pub(super) without_data: BTreeSet<NodeId>,

@@ -83,7 +83,7 @@ fn writing(name: &str, image: &str) -> (String, StackService) {
     (name, entry)
 }
 
-/// Returns the changes with which the door adds a revision.
+/// Returns the changes with which admission control adds a revision.
 fn admitted(view: &View, content: Content, takes_back_writers: bool) -> Vec<Change> {
     let stored = view.get::<Stack>(STACK);
     let number = stored.as_ref().map_or(1, |stack| stack.spec.wanted + 1);

@@ -62,7 +62,7 @@ impl World {
         self.amend(id, |spec| spec.task.container.image = image.into());
     }
 
-    fn ask_door(&mut self, intent: &Intent) {
+    fn ask_admission(&mut self, intent: &Intent) {
         let facts = Facts { now: self.now, ..Facts::default() };
         self.try_apply(admit(self.view(), &Caller::OWNER, intent, &facts).unwrap().batch).unwrap();
         self.settle();
@@ -70,7 +70,7 @@ impl World {
 
     fn undo_update(&mut self, id: &ServiceId) {
         let version = self.view().service(id).unwrap().meta.version;
-        self.ask_door(&Intent::RollBackService { reference: id.to_string(), version });
+        self.ask_admission(&Intent::RollBackService { reference: id.to_string(), version });
     }
 
     fn hear(&mut self, loads: &mut Loads, reports: impl IntoIterator<Item = (NodeId, LoadReport)>) {

@@ -55,14 +55,19 @@ pub struct Streams {
     pub tty: bool,
 }
 
-pub struct Errand {
+pub struct ContainerRequest {
     pub task: Arc<Task>,
     pub node_id: NodeId,
     pub container_id: String,
     pub order: Order,
 }
 
-pub fn errand(view: &View, target: &Target, query: &Query, now: Timestamp) -> Result<Errand, Status> {
+pub fn container_request(
+    view: &View,
+    target: &Target,
+    query: &Query,
+    now: Timestamp,
+) -> Result<ContainerRequest, Status> {
     let pod = &target.name;
     let unplaced = || Status::bad_request(format!("pod {pod} does not have a host assigned"));
     let Some(task) = names::find_task(view, &target.namespace, pod) else {
@@ -94,7 +99,7 @@ pub fn errand(view: &View, target: &Target, query: &Query, now: Timestamp) -> Re
         _ if query.text("ports").is_empty() => Order::Forward,
         _ => Order::ForwardPorts(forwarded_ports(query)?),
     };
-    Ok(Errand { task: task.clone(), node_id, container_id: container_id.to_owned(), order })
+    Ok(ContainerRequest { task: task.clone(), node_id, container_id: container_id.to_owned(), order })
 }
 
 /// A namespace also shows tasks that are not of its stack. Their logs need the right in all namespaces.

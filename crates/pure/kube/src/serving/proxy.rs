@@ -13,7 +13,7 @@ use skep_model::services::service::Protocol;
 use skep_model::services::task::Task;
 use skep_store::View;
 
-use super::containers::{Errand, Order, container_id, running_position};
+use super::containers::{ContainerRequest, Order, container_id, running_position};
 use super::target::{ProxyAddress, Target, unknown_path};
 use crate::json::Json;
 use crate::{names, nodes, read};
@@ -55,10 +55,15 @@ pub struct PodPort {
 }
 
 impl PodPort {
-    pub fn errand(&self) -> Result<Errand, Status> {
+    pub fn container_request(&self) -> Result<ContainerRequest, Status> {
         let started = self.task.node_id.clone().zip(container_id(&self.task, running_position(&self.task)));
         let (node_id, id) = started.ok_or_else(|| unavailable("the pod has not started yet"))?;
-        Ok(Errand { task: self.task.clone(), node_id, container_id: id.to_owned(), order: Order::Dial(self.address) })
+        Ok(ContainerRequest {
+            task: self.task.clone(),
+            node_id,
+            container_id: id.to_owned(),
+            order: Order::Dial(self.address),
+        })
     }
 }
 

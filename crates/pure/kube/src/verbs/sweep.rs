@@ -21,8 +21,8 @@ use crate::{events, namespaces, storage, workloads};
 const POLICIES: [&str; 3] = ["authorizationpolicies", "networkpolicies", "peerauthentications"];
 
 /// Returns the next write that changes something, with its object. One that fails must not hold up the others, so the
-/// caller names in `refused` the objects whose writes the door or the store has refused. The clock has run without a
-/// jump since `steady_since`.
+/// caller names in `refused` the objects whose writes admission control or the store has refused. The clock has run
+/// without a jump since `steady_since`.
 pub fn sweep(
     view: &View,
     now: Timestamp,

@@ -160,7 +160,7 @@ pub(super) fn edit(write: &mut Write<'_>, object: &Value, old: &Value) -> Result
     if *object != allowed {
         return Err(refusal(write));
     }
-    // The door expects a spec as Docker's API shows it.
+    // Admission control expects a spec as Docker's API shows it.
     spec.task = spec.task_as_sent().into_owned();
     spec.task.container.pull_auth = None;
     spec.followed_images.clear();

@@ -127,7 +127,7 @@ fn a_confined_project_has_only_the_given_variables_and_ships_no_history() {
     assert!(tree.entries().all(|(path, _)| !path.starts_with(".git") && !path.starts_with("up/")));
 }
 
-/// The revision that the door makes of a request, with the data of its secrets and configs by id.
+/// The revision thby admission control makes of a request, with the data of its secrets and configs by id.
 fn stored(requested: &StackRequest) -> (Revision, BTreeMap<String, SecretBytes>) {
     let (mut content, mut data) = (Content::default(), BTreeMap::new());
     for (name, service) in &requested.services {

@@ -27,7 +27,7 @@ const SAMPLES: &str = r#"[
 ]"#;
 
 /// The other keys that a key needs, by the beginning of its path. All that fit are added, in this order.
-fn surroundings() -> Vec<(&'static str, Value)> {
+fn required_context() -> Vec<(&'static str, Value)> {
     let web = |keys: Value| json!({ "services": { "web": keys } });
     let reserved = |keys: Value| web(json!({ "deploy": { "resources": { "reservations": keys } } }));
     let defined =
@@ -115,7 +115,7 @@ fn merge(into: &mut Value, from: &Value) {
 
 fn base(path: &str) -> Value {
     let mut file = json!({ "services": { "web": { "image": "web" }, "other": { "image": "other" } } });
-    surroundings().iter().filter(|(start, _)| path.starts_with(start)).for_each(|(_, more)| merge(&mut file, more));
+    required_context().iter().filter(|(start, _)| path.starts_with(start)).for_each(|(_, more)| merge(&mut file, more));
     match path.split_once(".*.") {
         Some((kind @ ("secrets" | "configs"), key)) if !["environment", "content", "external"].contains(&key) => {
             file[kind]["first"]["file"] = json!("first.txt");
@@ -202,7 +202,7 @@ fn every_key_that_is_not_listed_changes_the_stack_or_is_refused() {
         let without = outcome(&base(key));
         let is_needed =
             [".required", ".content", "s.*.environment", "s.*.external"].iter().any(|end| key.ends_with(end));
-        assert!(is_needed || matches!(without, Outcome::Translated(..)), "{key} lacks its surroundings: {without:?}");
+        assert!(is_needed || matches!(without, Outcome::Translated(..)), "{key} lacks its context: {without:?}");
         let is_heard = |outcome: Outcome| match outcome {
             Outcome::Invalid => false,
             Outcome::Refused(_) => ONLY_DEFAULT.contains(&key.as_str()) && outcome != without,

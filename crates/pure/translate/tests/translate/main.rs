@@ -1,10 +1,10 @@
 //! Tests of translating Compose projects into swarm stacks, through the crate's public functions.
 #![allow(clippy::unwrap_used)]
 
+mod admission;
 mod builds;
 mod bundles;
 mod data;
-mod door;
 mod keys;
 mod networks;
 mod pods;

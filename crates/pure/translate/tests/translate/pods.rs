@@ -8,7 +8,7 @@ use super::*;
 #[track_caller]
 fn admitted(compose: &str) -> Translation {
     let translation = stack(compose);
-    door::plan(translation.requested.clone()).unwrap();
+    admission::plan(translation.requested.clone()).unwrap();
     translation
 }
 

@@ -20,7 +20,7 @@ fn stock_services() -> Vec<ServiceSpec> {
     sent("Services").into_iter().map(|body| parse(body).try_into().unwrap()).collect()
 }
 
-/// Fills in what the door adds, with the ids that the stock CLI was given.
+/// Fills in whby admission control adds, with the ids that the stock CLI was given.
 fn admitted(requested: &ServiceRequest, stock: &ServiceSpec) -> ServiceSpec {
     let mut spec = requested.spec.clone();
     let (container, id) = (&mut spec.task.container, "a".repeat(25));
@@ -81,8 +81,8 @@ fn the_networks_are_those_of_the_stock_cli() {
 }
 
 #[test]
-fn the_door_admits_a_stack_with_every_kind_of_object() {
+fn admission_accepts_a_stack_with_every_kind_of_object() {
     let compose = STACK.replace("theirs: { external: true }", "theirs: { file: stack.yaml }");
     let compose = compose.replace("- kept:/kept:nocopy", "- ./stack.yaml:/seed");
-    assert_eq!(door::plan(of_files(&folder(&compose, &[("stack.yaml", "text")])).requested), Ok(()));
+    assert_eq!(admission::plan(of_files(&folder(&compose, &[("stack.yaml", "text")])).requested), Ok(()));
 }

@@ -4,11 +4,11 @@
 //! There is one file for reading each kind of object. Every user's write goes through [`Node::write`], which returns
 //! when the write is committed and applied on this manager, so that the next read of [`Node::view`] has it.
 
+mod admission;
 mod backups;
 mod confirm;
 mod dashboard;
 mod doctor;
-mod door;
 mod images;
 mod info;
 mod join_tokens;

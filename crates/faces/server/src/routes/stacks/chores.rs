@@ -13,7 +13,7 @@ use skep_model::deploys::stack::git::DeployOptions;
 use skep_translate::{MAX_BUNDLE_JSON_BYTES, ProjectRun};
 
 use super::deploy::{SERVICE, complete, decode_files};
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::Result;
 use crate::extract::{OwnJson, Params, Path, RawJson};
 use crate::route::{Need, Route, doc, post};
@@ -24,7 +24,7 @@ const GRACE: &str = "Seconds after which a task is killed, up to a day; by defau
 
 pub(super) fn routes() -> Vec<Route> {
     let manual = |text| doc(text).query("service", SERVICE).returns::<ChoreReply>();
-    let handler = |chore| move |door, Path(stack), query| perform(door, chore, stack, query);
+    let handler = |chore| move |admission, Path(stack), query| perform(admission, chore, stack, query);
     vec![
         post("/skep/stacks/{name}/stop", Need::Stack, handler(Chore::Stop))
             .manual(manual("Stops services, each after those that depend on it.").query("t", GRACE)),
@@ -55,28 +55,28 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn write(door: Door, intent: Intent) -> Result<Json<ChoreReply>> {
-    let reply = door.write(intent).await?;
+async fn write(admission: Admission, intent: Intent) -> Result<Json<ChoreReply>> {
+    let reply = admission.write(intent).await?;
     Ok(Json(ChoreReply { services: reply.services, warnings: reply.warnings }))
 }
 
-async fn perform(door: Door, chore: Chore, stack: String, query: Params) -> Result<Json<ChoreReply>> {
+async fn perform(admission: Admission, chore: Chore, stack: String, query: Params) -> Result<Json<ChoreReply>> {
     let (services, no_deps) = (query.all("service").to_vec(), query.flag("no-deps"));
     let grace = query.number("t")?.map(Duration::from_secs);
-    write(door, Intent::Chore(ChoreRequest { chore, stack, services, no_deps, grace })).await
+    write(admission, Intent::Chore(ChoreRequest { chore, stack, services, no_deps, grace })).await
 }
 
 async fn run(
-    door: Door,
+    admission: Admission,
     Path(stack): Path<String>,
     OwnJson(requested): OwnJson<RunRequest>,
 ) -> Result<Json<ChoreReply>> {
-    write(door, Intent::RunOnce { stack, requested: Box::new(requested) }).await
+    write(admission, Intent::RunOnce { stack, requested: Box::new(requested) }).await
 }
 
 async fn run_project(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(stack): Path<String>,
     caller: ImageCaller,
     body: RawJson,
@@ -84,15 +84,20 @@ async fn run_project(
     let ProjectRun { mut project, run } = decode_files(body).await?;
     project.named_service = Some(run.service.clone());
     let (bundle, options) = (complete(caller, stack, project).await?, DeployOptions::default());
-    let mut ready = state.deployer().prepare(&state, &door.author(), bundle, None, &options, Purpose::Deploy).await?;
+    let mut ready =
+        state.deployer().prepare(&state, &admission.author(), bundle, None, &options, Purpose::Deploy).await?;
     ready.deployment.run = Some(run);
-    let reply =
-        state.node().write_deployment(&door.caller(), ready.deployment).await.map_err(|error| door.error(error))?;
+    let reply = state
+        .node()
+        .write_deployment(&admission.caller(), ready.deployment)
+        .await
+        .map_err(|error| admission.error(error))?;
     Ok(Json(ChoreReply { services: reply.services, warnings: [ready.warnings, reply.warnings].concat() }))
 }
 
-async fn renew(door: Door, query: Params) -> Result<()> {
-    door.write(Intent::RenewRun { reference: query.text("run").to_owned(), starts: query.flag("start") })
+async fn renew(admission: Admission, query: Params) -> Result<()> {
+    admission
+        .write(Intent::RenewRun { reference: query.text("run").to_owned(), starts: query.flag("start") })
         .await
         .map(drop)
 }

@@ -20,7 +20,7 @@ use skep_node::Accepted;
 use skep_os::clock::now;
 use skep_translate::{Bundle, MAX_BUNDLE_JSON_BYTES};
 
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson, header};
 use crate::route::manual::Manual;
@@ -195,14 +195,14 @@ async fn check(
 
 async fn prepare(
     state: &ServerState,
-    door: &Door,
+    admission: &Admission,
     bundle: Bundle,
     (query, headers): (&Params, &HeaderMap),
     purpose: Purpose,
 ) -> Result<Ready> {
     let follows = state.node().view()?.get::<GitSource>(&bundle.name).is_some();
     let (base, options) = (query.number("base")?, options(query, headers)?);
-    let mut ready = state.deployer().prepare(state, &door.author(), bundle, base, &options, purpose).await?;
+    let mut ready = state.deployer().prepare(state, &admission.author(), bundle, base, &options, purpose).await?;
     ready
         .warnings
         .extend(follows.then(|| "the stack follows a branch, whose next commit replaces this deploy".to_owned()));
@@ -211,49 +211,62 @@ async fn prepare(
 
 async fn plan(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
     headers: HeaderMap,
     caller: ImageCaller,
     body: RawJson,
 ) -> Result<Json<StackPlan>> {
-    let ready = prepare(&state, &door, bundle(caller, name, body).await?, (&query, &headers), Purpose::Plan).await?;
-    plan_of(&state, &door, ready, &query).await.map(Json)
+    let ready =
+        prepare(&state, &admission, bundle(caller, name, body).await?, (&query, &headers), Purpose::Plan).await?;
+    plan_of(&state, &admission, ready, &query).await.map(Json)
 }
 
 async fn deploy(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
     headers: HeaderMap,
     caller: ImageCaller,
     body: RawJson,
 ) -> Result<Json<DeployReply>> {
-    let ready = prepare(&state, &door, bundle(caller, name, body).await?, (&query, &headers), Purpose::Deploy).await?;
-    submit(&state, &door, ready, &query).await.map(Json)
+    let ready =
+        prepare(&state, &admission, bundle(caller, name, body).await?, (&query, &headers), Purpose::Deploy).await?;
+    submit(&state, &admission, ready, &query).await.map(Json)
 }
 
-pub(super) async fn plan_of(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<StackPlan> {
+pub(super) async fn plan_of(
+    state: &ServerState,
+    admission: &Admission,
+    mut ready: Ready,
+    query: &Params,
+) -> Result<StackPlan> {
     read_choices(query, &mut ready.deployment)?;
-    let plan = state.node().stack_plan(&door.caller(), ready.deployment).await.map_err(|error| door.error(error))?;
+    let plan =
+        state.node().stack_plan(&admission.caller(), ready.deployment).await.map_err(|error| admission.error(error))?;
     Ok(StackPlan { warnings: [ready.warnings, plan.warnings].concat(), ..plan })
 }
 
-pub(super) async fn submit(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<DeployReply> {
+pub(super) async fn submit(
+    state: &ServerState,
+    admission: &Admission,
+    mut ready: Ready,
+    query: &Params,
+) -> Result<DeployReply> {
     if !query.text("basis").is_empty() {
         query.text("basis").clone_into(&mut ready.deployment.basis);
     }
     read_choices(query, &mut ready.deployment)?;
     if !ready.deployment.consent.replace_files.is_empty() {
-        let plan = state.node().stack_plan(&door.caller(), ready.deployment.clone()).await;
-        for volume in plan.map_err(|error| door.error(error))?.data.copies {
-            keep_copy(state, door, &volume).await?;
+        let plan = state.node().stack_plan(&admission.caller(), ready.deployment.clone()).await;
+        for volume in plan.map_err(|error| admission.error(error))?.data.copies {
+            keep_copy(state, admission, &volume).await?;
         }
     }
-    let accepted = state.node().stack_deploy(&door.caller(), ready.deployment).await;
-    let reply = reply(state, accepted.map_err(|error| door.error(error))?)?;
+    let accepted = state.node().stack_deploy(&admission.caller(), ready.deployment).await;
+    let reply = reply(state, accepted.map_err(|error| admission.error(error))?)?;
     Ok(DeployReply { warnings: [ready.warnings, reply.warnings].concat(), commit: ready.commit, ..reply })
 }
 
@@ -262,11 +275,11 @@ pub(super) fn reply(state: &ServerState, Accepted { revision, warnings }: Accept
     Ok(DeployReply { revision: revision.number, changed: revision.is_new, end, warnings, ..DeployReply::default() })
 }
 
-fn rollback(door: &Door, stack: String, query: &Params) -> Result<StackRollback> {
+fn rollback(admission: &Admission, stack: String, query: &Params) -> Result<StackRollback> {
     Ok(StackRollback {
         stack,
         to: query.number("to")?,
-        author: door.author().name().to_owned(),
+        author: admission.author().name().to_owned(),
         basis: query.text("basis").to_owned(),
         consent: consent(query),
         takes_back_writers: query.flag("rollback-writers"),
@@ -275,20 +288,20 @@ fn rollback(door: &Door, stack: String, query: &Params) -> Result<StackRollback>
 
 async fn plan_rollback(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
 ) -> Result<Json<StackPlan>> {
-    let plan = state.node().stack_plan_rollback(&door.caller(), rollback(&door, name, &query)?).await;
-    plan.map(Json).map_err(|error| door.error(error))
+    let plan = state.node().stack_plan_rollback(&admission.caller(), rollback(&admission, name, &query)?).await;
+    plan.map(Json).map_err(|error| admission.error(error))
 }
 
 async fn roll_back(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
 ) -> Result<Json<DeployReply>> {
-    let accepted = state.node().stack_roll_back(&door.caller(), rollback(&door, name, &query)?).await;
-    reply(&state, accepted.map_err(|error| door.error(error))?).map(Json)
+    let accepted = state.node().stack_roll_back(&admission.caller(), rollback(&admission, name, &query)?).await;
+    reply(&state, accepted.map_err(|error| admission.error(error))?).map(Json)
 }

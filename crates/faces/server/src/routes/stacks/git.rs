@@ -19,8 +19,8 @@ use skep_model::deploys::stack::plan::StackPlan;
 use skep_node::node_error;
 
 use super::deploy::{BASIS, options, plan_of, submit, with_options};
+use crate::admission::Admission;
 use crate::auth::token;
-use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Params, Path, header};
 use crate::route::{FORM_BYTES, Need, Route, delete, doc, post};
@@ -73,7 +73,7 @@ struct Asked {
     following: Option<(Duration, GitIdentity)>,
 }
 
-fn asked(door: &Door, request: GitRequest, query: &Params, headers: &HeaderMap) -> Result<Asked> {
+fn asked(admission: &Admission, request: GitRequest, query: &Params, headers: &HeaderMap) -> Result<Asked> {
     let interval = match request.interval_seconds {
         0 => DEFAULT_INTERVAL,
         _ if !request.watch => return Err(ApiError::invalid("an interval has an effect only with --watch")),
@@ -87,50 +87,50 @@ fn asked(door: &Door, request: GitRequest, query: &Params, headers: &HeaderMap) 
         profiles: request.profiles,
         options: options(query, headers)?,
     };
-    let following = if request.watch { Some((interval, door.identity()?)) } else { None };
+    let following = if request.watch { Some((interval, admission.identity()?)) } else { None };
     Ok(Asked { requested, following })
 }
 
 async fn prepare(
     state: &ServerState,
-    door: &Door,
+    admission: &Admission,
     name: &str,
     requested: &GitDeployRequest,
     purpose: Purpose,
 ) -> Result<Ready> {
-    let author = door.author();
+    let author = admission.author();
     let prepared =
         state.stop().run_until_cancelled(state.deployer().prepare_from_git(state, &author, name, requested, purpose));
     let stopped = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the daemon is stopping");
-    prepared.await.ok_or_else(stopped)?.map_err(|error| door.error(error))
+    prepared.await.ok_or_else(stopped)?.map_err(|error| admission.error(error))
 }
 
 async fn plan(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
     headers: HeaderMap,
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<StackPlan>> {
-    let Asked { requested, .. } = asked(&door, request, &query, &headers)?;
-    let ready = prepare(&state, &door, &name, &requested, Purpose::Plan).await?;
-    plan_of(&state, &door, ready, &query).await.map(Json)
+    let Asked { requested, .. } = asked(&admission, request, &query, &headers)?;
+    let ready = prepare(&state, &admission, &name, &requested, Purpose::Plan).await?;
+    plan_of(&state, &admission, ready, &query).await.map(Json)
 }
 
 async fn deploy(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
     headers: HeaderMap,
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<DeployReply>> {
-    let Asked { requested, following } = asked(&door, request, &query, &headers)?;
-    let ready = prepare(&state, &door, &name, &requested, Purpose::Deploy).await?;
-    door.check_again()?;
+    let Asked { requested, following } = asked(&admission, request, &query, &headers)?;
+    let ready = prepare(&state, &admission, &name, &requested, Purpose::Deploy).await?;
+    admission.check_again()?;
     let files = ready.files;
-    let mut reply = submit(&state, &door, ready, &query).await?;
+    let mut reply = submit(&state, &admission, ready, &query).await?;
     let known_secret = state.node().view()?.get::<GitSource>(&name).map(|source| source.spec.webhook_secret.clone());
     let Some((interval, identity)) = following else {
         let warning = "the stack follows a branch, whose next commit replaces this deploy";
@@ -142,33 +142,36 @@ async fn deploy(
         SecretBytes(reply.webhook.insert(webhook).secret.clone().into())
     });
     let source = Box::new(GitSource { requested, interval, identity, webhook_secret });
-    door.write(Intent::Follow { stack: name, source, commit: reply.commit.clone(), files }).await.map_err(|error| {
-        let text = format!("revision {} is wanted, but the stack does not follow the branch: {error}", reply.revision);
-        ApiError::new(error.status, text)
-    })?;
+    admission.write(Intent::Follow { stack: name, source, commit: reply.commit.clone(), files }).await.map_err(
+        |error| {
+            let text =
+                format!("revision {} is wanted, but the stack does not follow the branch: {error}", reply.revision);
+            ApiError::new(error.status, text)
+        },
+    )?;
     Ok(Json(reply))
 }
 
 async fn used_registries(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
     headers: HeaderMap,
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<Vec<String>>> {
-    let Asked { requested, .. } = asked(&door, request, &query, &headers)?;
+    let Asked { requested, .. } = asked(&admission, request, &query, &headers)?;
     let known = query.all("registry").iter().map(ToString::to_string).collect();
     state
         .deployer()
-        .used_registries(&door.author(), &name, &requested, known)
+        .used_registries(&admission.author(), &name, &requested, known)
         .await
         .map(Json)
-        .map_err(|error| door.error(error))
+        .map_err(|error| admission.error(error))
 }
 
-async fn unfollow(door: Door, Path(stack): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::Unfollow { stack }).await.map(|_| StatusCode::NO_CONTENT)
+async fn unfollow(admission: Admission, Path(stack): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::Unfollow { stack }).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 async fn look_now(State(state): State<ServerState>, Path(name): Path<String>) -> Result<StatusCode> {

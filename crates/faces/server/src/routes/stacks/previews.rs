@@ -10,8 +10,8 @@ use skep_model::deploys::stack::previews::PreviewSettings;
 use skep_model::monitoring::overview::PreviewList;
 use skep_os::clock::now;
 
+use crate::admission::Admission;
 use crate::auth::token;
-use crate::door::Door;
 use crate::error::Result;
 use crate::extract::{OwnJson, Path};
 use crate::route::{FORM_BYTES, Need, Route, delete, doc, get, post};
@@ -40,18 +40,18 @@ async fn list(State(state): State<ServerState>, Path(name): Path<String>) -> Res
 }
 
 async fn enable(
-    door: Door,
+    admission: Admission,
     Path(stack): Path<String>,
     OwnJson(settings): OwnJson<PreviewSettings>,
 ) -> Result<StatusCode> {
     let seed = SecretBytes(token::random().into());
-    door.write(Intent::EnablePreviews { stack, settings, seed }).await.map(|_| StatusCode::NO_CONTENT)
+    admission.write(Intent::EnablePreviews { stack, settings, seed }).await.map(|_| StatusCode::NO_CONTENT)
 }
 
-async fn disable(door: Door, Path(stack): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::DisablePreviews { stack }).await.map(|_| StatusCode::NO_CONTENT)
+async fn disable(admission: Admission, Path(stack): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::DisablePreviews { stack }).await.map(|_| StatusCode::NO_CONTENT)
 }
 
-async fn reserve(door: Door, Path(stack): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::ReservePreview { stack }).await.map(|_| StatusCode::NO_CONTENT)
+async fn reserve(admission: Admission, Path(stack): Path<String>) -> Result<StatusCode> {
+    admission.write(Intent::ReservePreview { stack }).await.map(|_| StatusCode::NO_CONTENT)
 }

@@ -11,7 +11,7 @@ use skep_store::View;
 use skep_translate::local_variables;
 
 use super::deploy::{BASIS, plan_of, reply, submit};
-use crate::door::Door;
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson};
 use crate::route::{Need, Route, doc, get, post};
@@ -71,38 +71,38 @@ fn decode(RawJson(body): RawJson) -> Result<VariableChange> {
         .map_err(|_| ApiError::invalid(r#"invalid body: use {"Set": {"NAME": "text"}, "Unset": ["NAME"]}"#))
 }
 
-fn storing(door: &Door, stack: &str, change: VariableChange, query: &Params) -> Intent {
-    let (author, basis) = (door.author().name().to_owned(), query.text("basis").to_owned());
+fn storing(admission: &Admission, stack: &str, change: VariableChange, query: &Params) -> Intent {
+    let (author, basis) = (admission.author().name().to_owned(), query.text("basis").to_owned());
     Intent::StoreVariables { stack: stack.to_owned(), change: Box::new(change), author, basis }
 }
 
 async fn plan(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
     body: RawJson,
 ) -> Result<Json<StackPlan>> {
     let change = decode(body)?;
-    if let Some(ready) = state.deployer().prepare_variables(&state, &door.author(), &name, &change).await? {
-        return plan_of(&state, &door, ready, &query).await.map(Json);
+    if let Some(ready) = state.deployer().prepare_variables(&state, &admission.author(), &name, &change).await? {
+        return plan_of(&state, &admission, ready, &query).await.map(Json);
     }
-    let plan = state.node().plan(&door.caller(), &name, &storing(&door, &name, change, &query)).await;
-    plan.map(Json).map_err(|error| door.error(error))
+    let plan = state.node().plan(&admission.caller(), &name, &storing(&admission, &name, change, &query)).await;
+    plan.map(Json).map_err(|error| admission.error(error))
 }
 
 async fn change(
     State(state): State<ServerState>,
-    door: Door,
+    admission: Admission,
     Path(name): Path<String>,
     query: Params,
     body: RawJson,
 ) -> Result<Json<DeployReply>> {
     let change = decode(body)?;
-    if let Some(ready) = state.deployer().prepare_variables(&state, &door.author(), &name, &change).await? {
-        return submit(&state, &door, ready, &query).await.map(Json);
+    if let Some(ready) = state.deployer().prepare_variables(&state, &admission.author(), &name, &change).await? {
+        return submit(&state, &admission, ready, &query).await.map(Json);
     }
-    let mut stored = door.write(storing(&door, &name, change, &query)).await?;
+    let mut stored = admission.write(storing(&admission, &name, change, &query)).await?;
     let Some(revision) = stored.revisions.pop() else { return Ok(Json(DeployReply::default())) };
     reply(&state, Accepted { revision, warnings: stored.warnings }).map(Json)
 }

@@ -9,7 +9,7 @@ use skep_store::{Change, LookupError};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::request::Request;
 
 pub(crate) fn create(request: &Request<'_>, role: Role, life: Option<Duration>, uses: Option<u32>) -> Result<Admitted> {
@@ -18,7 +18,7 @@ pub(crate) fn create(request: &Request<'_>, role: Role, life: Option<Duration>, 
         return Err(Denied::Invalid("a join token must live for some time and be good for at least one join".into()));
     }
     let Some(fresh) = &request.facts.join_token else {
-        return Err(Denied::Lacks(Errand::MakeJoinToken { root_digest: cluster.root_ca.digest.clone() }));
+        return Err(Denied::Lacks(FactRequest::MakeJoinToken { root_digest: cluster.root_ca.digest.clone() }));
     };
     let id = JoinTokenId::from_bits(request.facts.id);
     let created_at = request.facts.now;

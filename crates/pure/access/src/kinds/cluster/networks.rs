@@ -13,7 +13,7 @@ use skep_store::{Batch, Change, Format, Refused, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::request::Request;
 
 /// Smallest MTU of a link that carries IPv4 (RFC 791), and the largest MTU of a container's link.
@@ -89,7 +89,7 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted>
 /// Returns the name of the network of this host that `reference` names, if there is one.
 pub(in crate::kinds) fn local_name<'a>(request: &Request<'a>, reference: &str) -> Result<Option<&'a str>> {
     let known = request.facts.local_networks.get(reference);
-    known.map(Option::as_deref).ok_or_else(|| Denied::Lacks(Errand::FindLocalNetworks(vec![reference.to_owned()])))
+    known.map(Option::as_deref).ok_or_else(|| Denied::Lacks(FactRequest::FindLocalNetworks(vec![reference.to_owned()])))
 }
 
 fn check_overlay(spec: &NetworkSpec) -> Result<()> {

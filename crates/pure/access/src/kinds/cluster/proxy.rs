@@ -12,7 +12,7 @@ use skep_model::routing::take_over::Import;
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::request::Request;
 
 pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<String>>) -> Result<Admitted> {
@@ -32,7 +32,7 @@ pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<St
         }
     }
     match &request.facts.proxy_problems {
-        None => return Err(Denied::Lacks(Errand::TryProxySettings(settings))),
+        None => return Err(Denied::Lacks(FactRequest::TryProxySettings(settings))),
         Some(problems) if !problems.is_empty() => return Err(Denied::Invalid(problems.join("\n"))),
         Some(_) => {}
     }
@@ -66,7 +66,7 @@ pub(crate) fn import(request: &Request<'_>, import: &Import) -> Result<Admitted>
     for certificate in &import.certificates {
         let bundle = SecretBytes(certificate.bundle.as_str().into());
         match request.facts.certificates.iter().find(|(checked, _)| *checked == bundle) {
-            None => return Err(Denied::Lacks(Errand::CheckCertificate(bundle))),
+            None => return Err(Denied::Lacks(FactRequest::CheckCertificate(bundle))),
             Some((_, Err(reason))) => {
                 warnings.push(format!("the certificate for {} was left out: {reason}", certificate.name));
             }

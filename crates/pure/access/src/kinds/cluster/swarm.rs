@@ -6,7 +6,7 @@ use skep_store::{Change, ObjectKey};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::intent::{RotateTokens, SigningRoot};
 use crate::request::Request;
 
@@ -21,7 +21,7 @@ pub(crate) fn update(
     validate::cluster(spec)?;
     let spec = Box::new(spec.clone());
     let Some(fresh) = &request.facts.swarm_keys else {
-        return Err(Denied::Lacks(Errand::MakeSwarmKeys { spec, root: root.clone() }));
+        return Err(Denied::Lacks(FactRequest::MakeSwarmKeys { spec, root: root.clone() }));
     };
     // There is a key exactly while managers are locked, as in swarmkit's `UpdateCluster`.
     let unlock_key = match &cluster.unlock_key {

@@ -9,7 +9,7 @@ use skep_store::{Change, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, TargetContent};
+use crate::facts::{FactRequest, TargetContent};
 use crate::intent::TargetRequest;
 use crate::kinds::storage::volumes::check_has_homes;
 use crate::request::Request;
@@ -113,7 +113,7 @@ pub(crate) fn change_key(request: &Request<'_>, key: &RecoveryKey) -> Result<Adm
         return Err(Denied::Busy(format!("the backup target is in use for {name}: try again when that has ended")));
     }
     if !request.facts.has_added_key {
-        return Err(Denied::Lacks(Errand::AddRecoveryKey(key.clone())));
+        return Err(Denied::Lacks(FactRequest::AddRecoveryKey(key.clone())));
     }
     let changes = targets.into_iter().map(|(slot, target)| {
         view.put(Resource::new(slot.resource_name(), BackupTarget { key: key.clone(), ..target.clone() }))
@@ -149,7 +149,9 @@ fn settings(
 fn probe(request: &Request<'_>, wanted: &BackupTarget, is_key_new: bool) -> Result<TargetContent> {
     let place = &wanted.target;
     match request.facts.target_content {
-        None => Err(Denied::Lacks(Errand::ProbeTarget { target: Box::new(place.clone()), key: wanted.key.clone() })),
+        None => {
+            Err(Denied::Lacks(FactRequest::ProbeTarget { target: Box::new(place.clone()), key: wanted.key.clone() }))
+        }
         Some(TargetContent::HasOtherKey) if is_key_new => Err(Denied::BadRequest(format!(
             "{place} has backups already: give their recovery key with --recovery-key-file, or choose an empty place"
         ))),

@@ -11,7 +11,7 @@ use skep_model::resource::{ONLY, Resource};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::kinds::storage::earlier_states::{Choice, name_newer};
 use crate::request::Request;
 use crate::target_address::is_same_place;
@@ -64,7 +64,7 @@ fn newer_backups(request: &Request<'_>, recovery: &Recovery) -> Result<Vec<Strin
     if view.backup_target(slot).is_none() {
         return Ok(Vec::new());
     }
-    let listings = request.facts.listings.as_deref().ok_or(Denied::Lacks(Errand::TryToListSnapshots(slot)))?;
+    let listings = request.facts.listings.as_deref().ok_or(Denied::Lacks(FactRequest::TryToListSnapshots(slot)))?;
     let problems = listings.iter().filter_map(|listing| listing.problem.as_ref());
     let mut sentences =
         Vec::from_iter(problems.map(|problem| format!("The target may have newer backups: {problem}.")));

@@ -29,7 +29,7 @@ use super::backups::{create_run, list};
 use super::transfers::former_names::former_names;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, Listing};
+use crate::facts::{FactRequest, Listing};
 use crate::intent::VolumeRestoreRequest;
 use crate::kinds::storage::earlier_states;
 use crate::kinds::storage::volume_facts::{hostname, is_at_home, is_up};
@@ -231,7 +231,7 @@ fn listings<'a>(request: &Request<'a>, requested: &VolumeRestoreRequest) -> Resu
             Selection::Volumes(names) => with_former_names(request.view, names.iter().map(String::as_str)),
             Selection::Stack(_) | Selection::All => Vec::new(),
         };
-        Denied::Lacks(Errand::ListSnapshots(requested.slot, named))
+        Denied::Lacks(FactRequest::ListSnapshots(requested.slot, named))
     })
 }
 
@@ -240,7 +240,7 @@ fn ask_for_group_members(view: &View, catalog: &Catalog<'_>, requested: &VolumeR
     let unlisted = catalog.unlisted_group_members().into_iter().filter(|name| is_volume_name(name));
     let unlisted = with_former_names(view, unlisted);
     if matches!(requested.selection, Selection::Volumes(_)) && requested.new_name.is_empty() && !unlisted.is_empty() {
-        return Err(Denied::Lacks(Errand::ListSnapshots(requested.slot, unlisted)));
+        return Err(Denied::Lacks(FactRequest::ListSnapshots(requested.slot, unlisted)));
     }
     Ok(())
 }

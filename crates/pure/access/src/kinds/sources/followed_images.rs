@@ -17,7 +17,7 @@ use skep_model::services::task::TaskSpec;
 use skep_model::worker::images::is_bare_id;
 
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, Meaning, NameQuery};
+use crate::facts::{FactRequest, Meaning, NameQuery};
 use crate::request::Request;
 
 /// Pins the images of `spec`, which replaces `present`. Returns warnings.
@@ -96,7 +96,7 @@ pub(in crate::kinds) fn pin(
             spec.followed_images.insert(place.to_owned(), sent);
         }
     }
-    if lacking.is_empty() { Ok(warnings) } else { Err(Denied::Lacks(Errand::FindMeanings(lacking))) }
+    if lacking.is_empty() { Ok(warnings) } else { Err(Denied::Lacks(FactRequest::FindMeanings(lacking))) }
 }
 
 fn images_by_place(spec: &ServiceSpec) -> BTreeMap<String, String> {

@@ -18,7 +18,7 @@ use skep_store::View;
 use super::registries::stored_login;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, ImageOnNodes, NodeImageQuery};
+use crate::facts::{FactRequest, ImageOnNodes, NodeImageQuery};
 use crate::images::stack_of;
 use crate::request::Request;
 
@@ -55,7 +55,7 @@ pub(crate) fn enforce(request: &Request<'_>, admitted: &Admitted) -> Result<()> 
         credentials: login.cloned(),
     }));
     if !lacking.is_empty() {
-        return Err(Denied::Lacks(Errand::FindImagesOnNodes(lacking)));
+        return Err(Denied::Lacks(FactRequest::FindImagesOnNodes(lacking)));
     }
     for image in images.into_keys() {
         if let Some(reason) = known.objection(image, &found[image]) {

@@ -22,7 +22,7 @@ use super::selection::full_names;
 use super::steps::guard;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, ImageQuery};
+use crate::facts::{FactRequest, ImageQuery};
 use crate::intent::{Chore, ChoreRequest};
 use crate::request::Request;
 
@@ -280,7 +280,7 @@ fn with_newer_images<'a>(
         }
         newer.extend(is_newer.then_some(service));
     }
-    if lacking.is_empty() { Ok(newer) } else { Err(Denied::Lacks(Errand::LookUpImages(lacking))) }
+    if lacking.is_empty() { Ok(newer) } else { Err(Denied::Lacks(FactRequest::LookUpImages(lacking))) }
 }
 
 fn remember_pull(present: &Present<'_>, services: &[&Service]) -> Result<Vec<Change>> {

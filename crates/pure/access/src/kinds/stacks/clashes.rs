@@ -9,7 +9,7 @@ use skep_model::services::service::{PortConfig, Protocol, PublishMode, ServiceSp
 
 use super::present::{Present, conflict};
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::request::Request;
 
 /// Names and published ports, with the services that have them.
@@ -93,7 +93,7 @@ pub(super) fn check(request: &Request<'_>, present: &Present<'_>, content: &Cont
 /// The proxy would give way to the service, and all routes on the port would end.
 fn check_proxy_ports(request: &Request<'_>, spec: &ServiceSpec) -> Result<()> {
     for port in ports(spec).iter().filter(|port| port.protocol == Protocol::Tcp && port.published_port != 0) {
-        let taken = request.facts.proxy_ports.as_ref().ok_or(Denied::Lacks(Errand::FindProxyPorts))?;
+        let taken = request.facts.proxy_ports.as_ref().ok_or(Denied::Lacks(FactRequest::FindProxyPorts))?;
         if taken.contains(&port.published_port) {
             return Err(conflict(format!(
                 "{} cannot publish port {}, because skep's proxy serves routes on it: give the service a route with \

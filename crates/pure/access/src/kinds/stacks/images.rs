@@ -16,7 +16,7 @@ use skep_model::services::task::{ContainerSpec, Platform, TaskSpec};
 use skep_store::View;
 
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, Facts, ImageQuery, MissingImage};
+use crate::facts::{FactRequest, Facts, ImageQuery, MissingImage};
 use crate::intent::Deployment;
 
 pub(super) struct Pin {
@@ -276,8 +276,8 @@ impl<'a> Pins<'a> {
         }
     }
 
-    /// Asks for all lacking lookups in one errand.
+    /// Asks for all lacking lookups in one fact request.
     pub(super) fn require_all(self) -> Result<()> {
-        if self.lacking.is_empty() { Ok(()) } else { Err(Denied::Lacks(Errand::LookUpImages(self.lacking))) }
+        if self.lacking.is_empty() { Ok(()) } else { Err(Denied::Lacks(FactRequest::LookUpImages(self.lacking))) }
     }
 }

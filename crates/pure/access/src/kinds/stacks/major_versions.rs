@@ -19,7 +19,7 @@ use skep_store::{Format, View};
 
 use super::present::Present;
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, Facts, FoundImage, ImageQuery};
+use crate::facts::{FactRequest, Facts, FoundImage, ImageQuery};
 use crate::kinds::recovery::restores::{check_restorable, isolated};
 use crate::kinds::storage::volume_facts::{home, survey};
 use crate::request::Request;
@@ -64,7 +64,7 @@ fn variables_of_image<'a>(facts: &'a Facts, container: &ContainerSpec) -> Result
     }
     let mut queries = [true, false].map(|is_on_nodes| ImageQuery { image: image.clone(), is_on_nodes }).into_iter();
     match queries.find(|query| !facts.images.contains_key(query)) {
-        Some(query) => Err(Denied::Lacks(Errand::LookUpImages([(query, container.pull_auth.clone())].into()))),
+        Some(query) => Err(Denied::Lacks(FactRequest::LookUpImages([(query, container.pull_auth.clone())].into()))),
         None => Ok(&[]),
     }
 }

@@ -13,7 +13,7 @@ use skep_store::{Batch, Change, Store, View};
 use super::present::{Present, conflict};
 use super::steps::Step;
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::intent::BlobKind;
 use crate::kinds::cluster::networks;
 use crate::kinds::workloads::blobs;
@@ -33,14 +33,14 @@ pub(super) struct Uploads<'a> {
     pub(super) warnings: Vec<String>,
 }
 
-/// Asks for all the networks that the swarm lacks in one errand.
+/// Asks for all the networks that the swarm lacks in one fact request.
 pub(super) fn look_for_local_networks(request: &Request<'_>, names: &mut dyn Iterator<Item = &String>) -> Result<()> {
     let is_known = |name: &str| request.facts.local_networks.contains_key(name) || find(request.view, name).is_some();
     let unknown = BTreeSet::from_iter(names.filter(|name| !is_known(name)));
     if unknown.is_empty() {
         return Ok(());
     }
-    Err(Denied::Lacks(Errand::FindLocalNetworks(unknown.into_iter().cloned().collect())))
+    Err(Denied::Lacks(FactRequest::FindLocalNetworks(unknown.into_iter().cloned().collect())))
 }
 
 fn find<'a>(view: &'a View, name: &str) -> Option<(&'a NetworkId, &'a NetworkSpec)> {

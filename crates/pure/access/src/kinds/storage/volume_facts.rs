@@ -9,7 +9,7 @@ use skep_model::resource::Stored;
 use skep_store::View;
 
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::request::Request;
 use crate::volume_use::stack_at_home;
 
@@ -69,7 +69,9 @@ pub(in crate::kinds) fn survey<'a>(
     let key = (volume.to_owned(), query);
     match request.facts.surveys.get(&key) {
         Some(survey) => Ok(survey.as_ref()),
-        None => Err(Denied::Lacks(Errand::SurveyVolume { name: key.0, home: home.clone(), query: key.1, is_needed })),
+        None => {
+            Err(Denied::Lacks(FactRequest::SurveyVolume { name: key.0, home: home.clone(), query: key.1, is_needed }))
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use skep_store::{Format, Refused};
 use super::stored_blob::{NewBlob, StoredBlob};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::Errand;
+use crate::facts::FactRequest;
 use crate::intent::BlobKind;
 use crate::request::Request;
 
@@ -120,7 +120,7 @@ pub(in crate::kinds) fn check_purpose(
         _ if str::from_utf8(&data.0).is_err() => Err("the secret must be text, such as PEM".to_owned()),
         Some(Purpose::Certificate | Purpose::DefaultCertificate) => {
             let known = request.facts.certificates.iter().find(|(bundle, _)| bundle == data);
-            known.ok_or_else(|| Denied::Lacks(Errand::CheckCertificate(data.clone())))?.1.clone()
+            known.ok_or_else(|| Denied::Lacks(FactRequest::CheckCertificate(data.clone())))?.1.clone()
         }
         Some(Purpose::File) => Ok(()),
         _ => Err("must be certificate, default-certificate or file".to_owned()),

@@ -20,7 +20,7 @@ use skep_store::{Change, LookupError, ObjectKey, View};
 use super::{automation, pods, rollback_choice};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::facts::{Errand, ImageLookup};
+use crate::facts::{FactRequest, ImageLookup};
 use crate::intent::RegistryAuthFrom;
 use crate::kinds::cluster::networks;
 use crate::kinds::recovery::backup_target;
@@ -302,7 +302,7 @@ fn pin(request: &Request<'_>, spec: &mut ServiceSpec) -> Result<Option<String>> 
     match &request.facts.image {
         None => {
             let credentials = container.pull_auth.clone();
-            Err(Denied::Lacks(Errand::ResolveImage { image: Box::new(reference), credentials }))
+            Err(Denied::Lacks(FactRequest::ResolveImage { image: Box::new(reference), credentials }))
         }
         Some(ImageLookup::Found { digest: None }) => Ok(None),
         Some(ImageLookup::Found { digest }) => {

@@ -62,7 +62,7 @@ fn old_tasks_that_die_or_are_added_during_a_trial_get_the_old_template() {
     world.amend(&id, |spec| replicas(spec, 1));
     world.pass(MINUTE);
     assert_eq!(world.serving_images(&id), "ok two");
-    world.ask_door(&Intent::PromoteCanary { reference: "web".into() });
+    world.ask_admission(&Intent::PromoteCanary { reference: "web".into() });
     assert_eq!(world.serving_images(&id), "two");
 }
 
@@ -111,7 +111,7 @@ fn an_operators_canary_does_not_keep_a_privilege_that_an_admin_takes_away() {
     for is_on_trial in [false, true] {
         let mut world = swarm(1);
         let role = "operator:shop".parse().unwrap();
-        world.ask_door(&Intent::CreateToken {
+        world.ask_admission(&Intent::CreateToken {
             name: "ci".into(),
             role,
             digest: String::new(),

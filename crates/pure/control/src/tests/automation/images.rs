@@ -27,7 +27,7 @@ impl World {
                     let found = Found { contents: is_news(&view, service, &image).then_some(contents), image };
                     self.apply(vec![after_look(&view, service, due, &Ok(found), self.now)]);
                 }
-                Step::Install => self.ask_door(&Intent::InstallImage { service_id: id.clone() }),
+                Step::Install => self.ask_admission(&Intent::InstallImage { service_id: id.clone() }),
                 other @ (Step::Wait(_) | Step::BackUp(_)) => return other,
             }
             self.settle();

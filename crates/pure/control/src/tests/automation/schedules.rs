@@ -82,7 +82,7 @@ fn a_run_is_stopped_at_its_timeout_even_if_it_has_no_node() {
 #[test]
 fn a_requested_run_waits_for_the_last_one() {
     let (mut world, id) = minutely("skep.cron=off", |_| ());
-    (0..3).for_each(|_| world.ask_door(&Intent::RunNow { reference: "job".into() }));
+    (0..3).for_each(|_| world.ask_admission(&Intent::RunNow { reference: "job".into() }));
     assert_eq!(states(&world, &id), [Running]);
     (0..2).for_each(|_| complete(&mut world, &id));
     world.pass(HOUR);

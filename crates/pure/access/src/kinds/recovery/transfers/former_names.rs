@@ -40,7 +40,7 @@ fn specs_of(revision: &Revision) -> impl Iterator<Item = &ServiceSpec> {
     revision.content.services.values().map(|entry| &entry.spec)
 }
 
-/// Checks that nothing mounts the volume, or will without passing the door again.
+/// Checks that nothing mounts the volume, or will without passing admission control again.
 pub(super) fn check_unmounted(view: &View, name: &str) -> std::result::Result<(), String> {
     // The leader writes the specs of a deploy by itself, and after a failure those of the last good revision.
     let busy = view.all::<Stack>().filter(|stack| stack.spec.is_busy(stack.status) && !stack.spec.is_removed);

@@ -1,5 +1,5 @@
-//! The *door* is the only way for a request handler to write to the swarm's state. It submits each write with the
-//! identity of the caller, so that the crate `access` can allow or refuse the write.
+//! Admission control is the only way for a request handler to write to the swarm's state. It submits each write with
+//! the identity of the caller, so that the crate `access` can allow or refuse the write.
 
 use std::convert::Infallible;
 
@@ -17,7 +17,7 @@ use crate::gate::{self, PendingLine};
 use crate::state::ServerState;
 
 /// Extractor for handlers that write to the swarm's state, or whose answer depends on the role.
-pub(crate) struct Door {
+pub(crate) struct Admission {
     node: Node,
     /// `None` on the daemon's own sockets, whose clients may do everything.
     caller: Option<Caller>,
@@ -26,7 +26,7 @@ pub(crate) struct Door {
     line: Option<PendingLine>,
 }
 
-impl FromRequestParts<ServerState> for Door {
+impl FromRequestParts<ServerState> for Admission {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, state: &ServerState) -> Result<Self, Infallible> {
@@ -39,7 +39,7 @@ impl FromRequestParts<ServerState> for Door {
     }
 }
 
-impl Door {
+impl Admission {
     pub(crate) async fn write(&self, intent: Intent) -> Result<Reply> {
         let outcome = self.node.write(&self.caller(), intent).await.map_err(ApiError::from);
         let Some(PendingLine(line)) = &self.line else { return outcome };

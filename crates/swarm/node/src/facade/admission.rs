@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use skep_access::{
-    Admitted, Caller, Denied, Errand, Facts, ImageLookup, Intent, Listing, Meaning, NewJoinToken, Reply, SwarmKeys,
-    admit,
+    Admitted, Caller, Denied, FactRequest, Facts, ImageLookup, Intent, Listing, Meaning, NewJoinToken, Reply,
+    SwarmKeys, admit,
 };
 use skep_cluster::ca::{RootRequest, new_token, new_tokens, new_unlock_key, next_root, secret_digest};
 use skep_cluster::{NodeError, Result};
@@ -112,32 +112,38 @@ impl Node {
         };
         loop {
             match admit(view, caller, intent, facts) {
-                Err(Denied::Lacks(errand)) => self.run_errand(manager, view, errand, facts).await?,
+                Err(Denied::Lacks(fact_request)) => self.gather_fact(manager, view, fact_request, facts).await?,
                 decided => return decided.map_err(node_error),
             }
             facts.now = now();
         }
     }
 
-    async fn run_errand(&self, manager: &Manager, view: &View, errand: Errand, facts: &mut Facts) -> Result<()> {
-        match errand {
-            Errand::FindLocalNetworks(references) => {
+    async fn gather_fact(
+        &self,
+        manager: &Manager,
+        view: &View,
+        fact_request: FactRequest,
+        facts: &mut Facts,
+    ) -> Result<()> {
+        match fact_request {
+            FactRequest::FindLocalNetworks(references) => {
                 for reference in references {
                     let found = self.inner.net_if_any().and_then(|net| net.network(&reference).ok());
                     facts.local_networks.insert(reference, found.map(|network| network.spec.name));
                 }
             }
-            Errand::FindProxyPorts => {
+            FactRequest::FindProxyPorts => {
                 let routing = Routing::of(view);
                 let served = routing.ports.iter().filter(|(_, other_proxy)| other_proxy.is_none());
                 facts.proxy_ports = Some(served.map(|(port, _)| *port).collect());
             }
-            Errand::LookUpImages(queries) => facts.images.extend(self.look_up_images(queries).await),
-            Errand::SurveyVolume { name, home, query, is_needed } => {
+            FactRequest::LookUpImages(queries) => facts.images.extend(self.look_up_images(queries).await),
+            FactRequest::SurveyVolume { name, home, query, is_needed } => {
                 let answer = self.survey_volume(&name, &home, &query).await;
                 facts.surveys.insert((name, query), if is_needed { Some(answer?) } else { answer.ok() });
             }
-            Errand::ResolveImage { image, credentials } => {
+            FactRequest::ResolveImage { image, credentials } => {
                 let asked = self.resolve_image(&image, registry_auth(credentials.as_ref()));
                 let limit = self.inner.host().sharing.registry_deadline(&image) + NODES_TIMEOUT;
                 facts.image = Some(match tokio::time::timeout(limit, asked).await {
@@ -145,7 +151,7 @@ impl Node {
                     Ok(Err(_)) | Err(_) => ImageLookup::Failed,
                 });
             }
-            Errand::FindMeanings(queries) => {
+            FactRequest::FindMeanings(queries) => {
                 for query in queries {
                     let meaning = match self.inner.sharing_if_any() {
                         Some(sharing) => Box::pin(sharing.meaning(&query)).await,
@@ -154,7 +160,7 @@ impl Node {
                     facts.meanings.insert(query.image, meaning);
                 }
             }
-            Errand::FindImagesOnNodes(queries) => {
+            FactRequest::FindImagesOnNodes(queries) => {
                 for query in queries {
                     let found = match self.inner.sharing_if_any() {
                         Some(sharing) => Box::pin(sharing.find_on_nodes(view, &query))
@@ -165,11 +171,11 @@ impl Node {
                     facts.images_on_nodes.insert(query.image, found);
                 }
             }
-            Errand::CheckCertificate(bundle) => {
+            FactRequest::CheckCertificate(bundle) => {
                 let checked = skep_proxy::pem::check(&String::from_utf8_lossy(&bundle.0));
                 facts.certificates.push((bundle, checked.map_err(|error| error.to_string())));
             }
-            Errand::MakeSwarmKeys { spec, root } => {
+            FactRequest::MakeSwarmKeys { spec, root } => {
                 let cluster = view.cluster().ok_or(NodeError::NoSwarm)?;
                 let wanted = RootRequest { cert_pem: root.cert_pem, key_pem: root.key_pem };
                 let root_ca = next_root(cluster, &spec, &wanted, facts.now)?;
@@ -177,24 +183,24 @@ impl Node {
                 let join_tokens = new_tokens(&cluster.root_ca.digest)?;
                 facts.swarm_keys = Some(SwarmKeys { root_ca, join_tokens, unlock_key: new_unlock_key() });
             }
-            Errand::MakeJoinToken { root_digest } => {
+            FactRequest::MakeJoinToken { root_digest } => {
                 let text = new_token(&root_digest)?;
                 facts.join_token = Some(NewJoinToken { secret_digest: secret_digest(&text), text });
             }
-            Errand::TryProxySettings(settings) => facts.proxy_problems = Some(added_problems(view, settings)),
-            Errand::ProbeTarget { target, key } => {
+            FactRequest::TryProxySettings(settings) => facts.proxy_problems = Some(added_problems(view, settings)),
+            FactRequest::ProbeTarget { target, key } => {
                 facts.target_content = Some(self.probe_backup_target(*target, key).await?);
             }
-            Errand::AddRecoveryKey(key) => {
+            FactRequest::AddRecoveryKey(key) => {
                 Box::pin(self.add_recovery_key(view, &key)).await?;
                 facts.has_added_key = true;
             }
-            Errand::TryToListSnapshots(slot) => {
+            FactRequest::TryToListSnapshots(slot) => {
                 let unknown =
                     |error: NodeError| vec![Listing { problem: Some(error.to_string()), ..Listing::default() }];
                 facts.listings = Some(self.backup_catalog(slot, Vec::new()).await.unwrap_or_else(unknown));
             }
-            Errand::ListSnapshots(slot, names) => {
+            FactRequest::ListSnapshots(slot, names) => {
                 let listings = self.backup_catalog(slot, names).await?;
                 facts.listings.get_or_insert_default().extend(listings);
             }

@@ -1,7 +1,7 @@
 //! A test helper that checks whether an empty swarm would accept a stack that was translated from Compose. It runs the
 //! managers' real admission checks. The example `corpus` uses the helper, too.
 
-use skep_access::{Caller, Denied, Deployment, Errand, Facts, FoundImage, Intent, admit};
+use skep_access::{Caller, Denied, Deployment, FactRequest, Facts, FoundImage, Intent, admit};
 use skep_model::deploys::stack::request::{ArchiveRequest, StackRequest};
 use skep_model::networking::network::NetworkSpec;
 use skep_model::nodes::cluster::Cluster;
@@ -45,11 +45,11 @@ impl Swarm {
                         return Ok(());
                     }
                 }
-                Err(Denied::Lacks(Errand::FindLocalNetworks(names))) => {
+                Err(Denied::Lacks(FactRequest::FindLocalNetworks(names))) => {
                     let own = |name: &String| ["host", "bridge"].contains(&name.as_str()).then(|| name.clone());
                     facts.local_networks.extend(names.iter().map(|name| (name.clone(), own(name))));
                 }
-                Err(Denied::Lacks(Errand::LookUpImages(queries))) => {
+                Err(Denied::Lacks(FactRequest::LookUpImages(queries))) => {
                     facts.images.extend(queries.into_keys().map(|query| (query, Ok(FoundImage::default()))));
                 }
                 Err(denied) => return Err(format!("{denied:?}")),
