@@ -82,6 +82,7 @@ pub use kinds::stacks::with_data::revision_with_backup_of;
 pub use kinds::storage::earlier_states::{EarlierState, STANDBY, StateKind, earlier_states};
 pub use kinds::storage::volumes::check_has_homes;
 pub use kinds::workloads::automation::next_runs;
+pub use kinds::workloads::pods::users_of_template;
 pub use operator::Operator;
 pub use ports::{KUBELET_PORT, kubernetes_port, reserved_port, swarm_ports};
 pub use routes::Need;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use skep_access::users_of_template;
 use skep_control::census::{Census, Gap, is_rolled_back_job, standing_rollback};
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
@@ -183,6 +184,15 @@ pub(crate) fn of_stopped(view: &View, service: &Service) -> Health {
     }
 }
 
+/// The state of a service that is scaled to 0. The template of a sidecar or an init container is meant to be.
+fn without_tasks(view: &View, service: &Service) -> Health {
+    let users = Vec::from_iter(users_of_template(view, &service.spec).map(|user| user.name.as_str()));
+    if users.is_empty() {
+        return health(HealthState::Stopped, Tone::Idle, "No task is wanted.");
+    }
+    health(HealthState::Template, Tone::Idle, format!("Its container runs in the tasks of {}.", users.join(", ")))
+}
+
 /// `row` has everything but the state.
 pub(crate) fn of_service(
     view: &View,
@@ -275,7 +285,7 @@ pub(crate) fn of_service(
             Tone::Idle,
             "Its tasks have exited with code 0, and the restart policy starts no others.",
         ),
-        false if row.desired == 0 => health(HealthState::Stopped, Tone::Idle, "No task is wanted."),
+        false if row.desired == 0 => without_tasks(view, service),
         false => health(HealthState::Running, Tone::Good, crate::verdict::remark(view, service)),
     }
 }

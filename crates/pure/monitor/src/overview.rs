@@ -67,6 +67,7 @@ pub fn listing(view: &View, leader: Option<&NodeId>, metrics: &Metrics, listed: 
         tasks: tasks.iter().map(|it| (it.id.to_string(), Some(task_row(view, it)))).collect(),
         usage: usage.map(|(id, usage)| (id.to_owned(), Some(usage))).collect(),
         traffic: metrics.traffic.rows(view),
+        requests_last_hour: metrics.traffic.last_hour(view),
         volumes: crate::volumes::rows(view, now).into_iter().map(|row| (row.name.clone(), Some(row))).collect(),
         backup_target: [("target", TargetSlot::First), ("second", TargetSlot::Second)]
             .into_iter()

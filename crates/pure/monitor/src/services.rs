@@ -253,7 +253,7 @@ pub fn shown_status<'a>(view: &View, task: &'a Task) -> Cow<'a, TaskStatus> {
         state: TaskState::Pending,
         at: node.status.since,
         message: "waiting for its node".to_owned(),
-        error: "its node is down; the task is left alone there".to_owned(),
+        error: "its node is down; the task waits for that node".to_owned(),
         ..task.status.clone()
     })
 }

@@ -210,7 +210,8 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
         let is_scheduled = view.is_scheduled(&service.spec);
         // A scheduled run is no change of the stack. Among good states, that of a service with tasks is the stack's.
         let tone = if is_scheduled && row.health.tone == Tone::Busy { Tone::Good } else { row.health.tone };
-        (tone, is_lasting(view, service), is_scheduled, row.desired > 0)
+        let is_template = row.health.state == HealthState::Template;
+        (tone, !is_template, is_lasting(view, service), is_scheduled, row.desired > 0)
     });
     let of_services = match worst {
         None => health(HealthState::Empty, Tone::Idle, "It has no services."),

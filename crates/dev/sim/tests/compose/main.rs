@@ -3,6 +3,7 @@
 
 mod census;
 mod cost;
+mod dashboard;
 mod data;
 mod faults;
 mod lives;

@@ -63,7 +63,7 @@ pub(crate) struct Watched {
     pub(crate) timeline: Vec<TimelineEntry>,
     pub(crate) watch: Watch,
     pub(crate) leader: NodeId,
-    metrics: Metrics,
+    pub(crate) metrics: Metrics,
     checks: Visitor,
     counts: RequestCounts,
     steps: u64,

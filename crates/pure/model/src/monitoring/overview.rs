@@ -54,6 +54,8 @@ pub struct Overview {
     pub usage: Rows<Usage>,
     /// By the id of a service for all its routes together, and by that id, a space and a route for each.
     pub traffic: Rows<TrafficRow>,
+    /// Totals of the last hour, by the keys of `Traffic`. A route without requests in that time has no row.
+    pub requests_last_hour: Rows<RequestCounts>,
     pub alerts: Rows<String>,
     /// Volumes of services, by name.
     pub volumes: Rows<VolumeRow>,
@@ -227,6 +229,7 @@ impl Overview {
             tasks: rows(&self.tasks, &old.tasks),
             usage: rows(&self.usage, &old.usage),
             traffic: rows(&self.traffic, &old.traffic),
+            requests_last_hour: rows(&self.requests_last_hour, &old.requests_last_hour),
             alerts: rows(&self.alerts, &old.alerts),
             volumes: rows(&self.volumes, &old.volumes),
             backup_target: rows(&self.backup_target, &old.backup_target),
@@ -247,6 +250,7 @@ impl Overview {
         rows(&mut self.tasks, difference.tasks);
         rows(&mut self.usage, difference.usage);
         rows(&mut self.traffic, difference.traffic);
+        rows(&mut self.requests_last_hour, difference.requests_last_hour);
         rows(&mut self.alerts, difference.alerts);
         rows(&mut self.volumes, difference.volumes);
         rows(&mut self.backup_target, difference.backup_target);

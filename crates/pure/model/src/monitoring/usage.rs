@@ -61,7 +61,7 @@ pub struct Sample {
     pub unknown_names: BTreeMap<String, UnknownNames>,
 }
 
-/// Requests through the proxy: totals in a host's report, and rates per second elsewhere.
+/// Requests through the proxy, as totals or as rates per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RequestCounts {

@@ -9,6 +9,7 @@ use skep_model::monitoring::overview::{
     GateRow, MountRow, ServiceRow, StackDetail, StackMember, StackVolume, Tone, VolumeRow, VolumeState,
 };
 use skep_model::services::service::{Service, ServiceSpec};
+use skep_model::services::storage::{data_folder, holds_data, host_path};
 use skep_model::services::task::{Mount, MountKind};
 use skep_routes::config::Config;
 use skep_store::View;
@@ -90,6 +91,7 @@ impl Parts<'_> {
             source: String::new(),
             target: files.target.clone(),
             read_only: true,
+            data: String::new(),
         });
         StackMember {
             short_name: short_name.unwrap_or(&spec.name).to_owned(),
@@ -132,11 +134,17 @@ fn mount(mount: &Mount) -> MountRow {
         MountKind::Tmpfs => "tmpfs",
         MountKind::Image => "image",
     };
+    // The data of a volume with `o=bind` is in a folder of the host, and the backup status lists that folder.
+    let data = match host_path(mount) {
+        Some(_) => data_folder(mount),
+        None => holds_data(mount).then(|| mount.source.clone()),
+    };
     MountRow {
         kind: kind.to_owned(),
         source: mount.source.clone(),
         target: mount.target.clone(),
         read_only: mount.read_only,
+        data: data.unwrap_or_default(),
     }
 }
 

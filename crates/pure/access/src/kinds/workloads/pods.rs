@@ -21,6 +21,15 @@ pub(in crate::kinds) fn is_template(template: &ServiceSpec, user: &ServiceSpec, 
     is_in_same_stack && template.workload.is_none() && template.short_name() == name && template.name != user.name
 }
 
+/// Returns the services whose tasks run a copy of this service's container.
+pub fn users_of_template<'a>(view: &'a View, template: &'a ServiceSpec) -> impl Iterator<Item = &'a ServiceSpec> {
+    let name = template.short_name();
+    view.services().map(|service| &service.spec).filter(move |user| {
+        user.task.member(name).is_some_and(|member| member.declared_image.is_none())
+            && is_template(template, user, name)
+    })
+}
+
 fn find_template<'a>(view: &'a View, user: &ServiceSpec, name: &str) -> Option<&'a ServiceSpec> {
     view.services().map(|service| &service.spec).find(|spec| is_template(spec, user, name))
 }

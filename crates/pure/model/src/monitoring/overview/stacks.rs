@@ -172,6 +172,8 @@ pub struct MountRow {
     pub source: String,
     pub target: String,
     pub read_only: bool,
+    /// The volume's name or the host's folder that holds the data; empty if the mount keeps no data.
+    pub data: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -43,6 +43,7 @@ open_enum! {
         Stopped = "stopped",
         Stopping = "stopping",
         Superseded = "superseded",
+        Template = "template",
         Unchanged = "unchanged",
         Unconfirmed = "unconfirmed",
         Unhealthy = "unhealthy",
