@@ -32,7 +32,7 @@ interface StackMember extends Record<"Ports" | "Networks" | "Secrets" | "Configs
   Mounts: MountRow[];
 }
 
-type MountRow = Record<"Kind" | "Source" | "Target", string> & { ReadOnly: boolean };
+type MountRow = Record<"Kind" | "Source" | "Target" | "Data", string> & { ReadOnly: boolean };
 type StackVolume = { Name: string; Health: Health; Home: string; Bytes: number | null };
 
 interface RevisionRow extends Record<"CreatedAt" | "EndedAt" | "Author" | "Origin" | "Description" | "Commit", string> {

@@ -25,15 +25,15 @@ await signIn();
 
 test("traffic is shown for each service and route, with deploys on the charts", async () => {
   await open("Services");
-  await sees(/blog_web.*\d\/min0%.failed · [\d.]+.m?s/, "tr");
-  await sees(/Requests, last.10.min/, "th");
+  await sees(/blog_web.*[1-9]\d*0.failed · [\d.]+.m?s/, "tr");
+  await sees(/Requests, last.hour/, "th");
   assert.equal(await page.locator("th", { hasText: "Ports" }).count(), 0);
   await look("traffic-services");
   await open("Stacks");
   await follow("blog");
-  await sees(/\d requests\/min, 0%.failed \(last.10.min\)/, ".member");
+  await sees(/\d requests in the last.hour, 0.failed/, ".member");
   await follow("Services");
-  await sees(/blog\.test.*\d\/min0%/, "tr");
+  await sees(/blog\.test.*blog_web[1-9]\d*0/, "tr");
   await open("Domains");
   await look("traffic-domains");
   await follow("blog.test");
@@ -48,7 +48,7 @@ test("a site that answers errors is not green, and its spike leads to the lines 
   sh("docker exec blog_web.1 sh -c 'echo 500 >/status'");
   await page.locator(".heading .badge.bad").waitFor();
   await sees(/Errors last .*peak [\d.]*[1-9]/, "figcaption");
-  await sees(/[1-9][\d.]*%.failed/, ".meta .toned.bad");
+  await sees(/[1-9]\d*.failed.\([\d.]+%\)/, ".meta .toned.bad");
   await look("traffic");
   const errors = page.getByRole("slider", { name: "Errors" });
   await errors.press("Enter");

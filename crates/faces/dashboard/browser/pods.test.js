@@ -14,6 +14,8 @@ test("a pod's page says which container is not ready, and why", async () => {
   await sees("fails its readiness probe", "td small");
   await sees("ready", "td .badge.good");
   await look("pod");
+  await open("Services");
+  await sees("Its container runs in the tasks of pod.", "td small");
 });
 
 sh("skep settings set kubernetes.enabled=true");

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fitAnswer } from "../web/lib/fit.js";
 import { relative, TIME_IN_TEXT, withoutAcmeCodes } from "../web/lib/format.js";
-import { dataOfStack, haltedServices } from "../web/stacks/answers.js";
+import { dataName, dataOfStack, haltedServices } from "../web/stacks/answers.js";
 
 const GIB = 2 ** 30;
 
@@ -89,6 +89,7 @@ test("only a service that has exited or is scaled to 0 makes a stack partly up",
     completed: "good",
     scheduled: "good",
     paused: "idle",
+    template: "idle",
     exited: "idle",
     stopped: "idle",
   };
@@ -103,6 +104,7 @@ test("only a service that has exited or is scaled to 0 makes a stack partly up",
 const mount = (Source, ReadOnly = false) => ({
   Kind: Source.startsWith("/") ? "bind" : "volume",
   Source,
+  Data: Source,
   Target: "/data",
   ReadOnly,
 });
@@ -123,17 +125,25 @@ test("a writable mount without a row in the backup status is not checked", () =>
 });
 
 test("sockets, read-only mounts and mounts that end with their task need no row", () => {
-  const mounts = [mount("/var/run/docker.sock"), mount("/srv/site", true), mount(""), { ...mount("a"), Kind: "image" }];
+  const mounts = [{ ...mount("/var/run/docker.sock"), Data: "" }, mount("/srv/site", true), mount("")];
   assert.deepEqual(dataOfShop(mounts), [[], []]);
 });
 
 test("a folder is found under another stack, and by its marker volume", () => {
-  assert.deepEqual(dataOfShop([mount("/srv/files/")], { Name: "/srv/files", Stack: "blog" }), [["/srv/files"], []]);
+  assert.deepEqual(dataOfShop([mount("/srv/files")], { Name: "/srv/files", Stack: "blog" }), [["/srv/files"], []]);
   const own = { Name: "shop_host-srv-data-1f0c99a2", Kind: "folder", Stack: "shop" };
   assert.deepEqual(dataOfShop([mount("/srv/data/a"), mount("/srv/data-old")], own), [[own.Name], ["/srv/data-old"]]);
   const other = { Name: "blog_host-srv-data-1f0c99a2", Kind: "folder", Stack: "blog" };
   assert.deepEqual(dataOfShop([mount("/srv/data")], { ...other, Node: "node1" }), [[other.Name], []]);
   assert.deepEqual(dataOfShop([mount("/srv/data")], { ...other, Node: "node2" }), [[], ["/srv/data"]]);
+});
+
+test("a volume that is bound to a folder has the folder's row", () => {
+  const mounts = [{ ...mount("shop_files"), Data: "/srv/files" }];
+  assert.deepEqual(dataOfShop(mounts, { Name: "/srv/files", Stack: "shop" }), [["/srv/files"], []]);
+  const marker = { Name: "shop_host-srv-files-1f0c99a2", Kind: "folder", Stack: "shop" };
+  assert.deepEqual(dataOfShop(mounts, marker), [[marker.Name], []]);
+  assert.equal(dataName(/** @type {DataRow} */ (marker), { Services: [{ Mounts: mounts }] }), "/srv/files");
 });
 
 test("a template finds the volumes of its own stack only", () => {

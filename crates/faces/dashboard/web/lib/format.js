@@ -14,6 +14,8 @@ export const percent = (share) =>
 export const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
 /** @param {number} value */
 const rounded = (value) => (value < 10 ? Number(value.toPrecision(2)) : Math.round(value));
+/** @param {number} number of events, which has a fraction if a part of it was estimated */
+export const total = (number) => Math.round(number).toLocaleString("en");
 /** @param {number} perMinute */
 export const rate = (perMinute) => (Number.isFinite(perMinute) ? `${rounded(perMinute)}/min` : "–");
 

@@ -81,6 +81,9 @@ export async function forAll(objects, work) {
  */
 export function useNodes(path, items = (answer) => answer, asked = nodes()) {
   /** @param {NodeRow} node */
-  const list = async (node) => items(await get(`/skep/nodes/${node.id}${path}`)).map((item) => ({ ...item, node }));
+  async function list(node) {
+    if (node.State === "down") throw new Error("The node is down, so it is missing from this list.");
+    return items(await get(`/skep/nodes/${node.id}${path}`)).map((item) => ({ ...item, node }));
+  }
   return useLoad(() => forAll(asked, list), asked.map((node) => node.State).join()).data ?? {};
 }

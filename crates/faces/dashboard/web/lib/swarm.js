@@ -13,6 +13,7 @@ const TABLES = /** @type {const} */ ([
   "Tasks",
   "Usage",
   "Traffic",
+  "RequestsLastHour",
   "Alerts",
   "Volumes",
   "BackupTarget",
@@ -37,6 +38,8 @@ export const swarm = {
   Usage: new Map(),
   /** @type {Map<string, TrafficRow>} */
   Traffic: new Map(),
+  /** @type {Map<string, RequestCounts>} */
+  RequestsLastHour: new Map(),
   /** @type {Map<string, string>} */
   Alerts: new Map(),
   /** @type {Map<string, VolumeRow>} */
@@ -50,15 +53,18 @@ export const backupTarget = () => swarm.BackupTarget.get("target");
 export const stacks = () => [...swarm.Stacks.values()].sort(byName);
 export const services = () => [...swarm.Services.values()].sort(byName);
 
+/** The kinds of alert after which everything still runs: a missing certificate, and the forecasts. */
+const WARNING_KINDS = ["certificate-missing", "certificate-ending", "disk-filling", "token-ending", "volume-filling"];
+
 /**
- * An alert is red, unless the lists show its cause in amber: a missing certificate, or a service that is only degraded.
+ * An alert is red, unless it is only a warning, or its service is only degraded.
  * @param {string} id such as `task-failing/shop_web`
  * @returns {Tone}
  */
 export function alertTone(id) {
   const [kind, name] = id.split("/");
   const service = kind === "task-failing" ? [...swarm.Services.values()].find((it) => it.Name === name) : undefined;
-  return kind === "certificate-missing" || service?.Health.Tone === "warning" ? "warning" : "bad";
+  return WARNING_KINDS.includes(kind) || service?.Health.Tone === "warning" ? "warning" : "bad";
 }
 
 /**

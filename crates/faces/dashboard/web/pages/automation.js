@@ -41,11 +41,14 @@ export function Automation() {
 const RUN_TONES = { running: "busy", succeeded: "good", failed: "bad", missed: "bad", replaced: "warning" };
 
 /** @param {ScheduledRunRow} run */
-const result = ({ State, Reason }) => [tonedBadge(State, RUN_TONES[State] ?? "idle"), html`<small>${Reason}</small>`];
+const result = ({ State, Reason }) => [
+  tonedBadge(State, RUN_TONES[State] ?? "idle"),
+  Reason && html`<small>${Reason}</small>`,
+];
 
 /** @type {Column<ScheduledRunRow>[]} */
 const RUN_COLUMNS = [
-  ["Run", (run) => run.Run],
+  ["Run", (run) => run.Run, (run) => html`<b>Run ${run.Run}</b>`],
   ["State", (run) => run.State, result],
   timeColumn("When", (run) => run.Started || run.Due),
   ["Trigger", (run) => run.Command || (run.Due ? "schedule" : "request")],
@@ -76,8 +79,10 @@ export function ServiceAutomation({ service }) {
   const { data, error } = useGet(url`/skep/services/${service.id}/automation`, swarm.Index);
   if (!data) return loading(error);
   const features = Object.fromEntries(data.Features.map((row) => [row.Feature, [`${row.Rule}: `, prose(row.State)]]));
+  // These times are in the schedule's own zone, and name it.
+  const upcoming = data.Upcoming.length > 0 && data.Upcoming.map((time) => html`<div>${time}</div>`);
   return [
-    data.Features.length > 0 && facts({ ...features, "next runs, in its time zone": data.Upcoming.join(", ") }),
+    data.Features.length > 0 && facts({ ...features, "next runs": upcoming }),
     data.IsScheduled && [html`<h2>Runs</h2>`, table("runs", { data: data.Runs }, RUN_COLUMNS, output)],
     html`<h2>Decisions</h2>`,
     table("decisions", { data: data.Decisions }, DECISION_COLUMNS),

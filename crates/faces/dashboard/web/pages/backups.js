@@ -122,7 +122,7 @@ export function Backups({ path }) {
       "Virtual host": target.VirtualHost && "yes",
       "Host key": target.HostKey,
       Schedule: target.Schedule || "none",
-      Keep: target.Keep,
+      Keep: target.Keep.replaceAll(",", ", "),
     })}
     <div class="row">
       <h2>Second target</h2>

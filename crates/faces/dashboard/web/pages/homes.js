@@ -238,7 +238,7 @@ export function Home({ name }) {
     </p>
     <p class=${volume.Failing ? "note bad" : ""}>${prose(volume.Summary)}</p>
     ${workUnderWay(volume)}
-    ${Waiting.length > 0 && html`<p class="note">Waiting: ${Waiting.join(", ")}: ${volume.Obstacle}</p>`}
+    ${Waiting.length > 0 && html`<p class="note">Waiting: ${Waiting.join(", ")}: ${prose(volume.Obstacle)}</p>`}
     ${failure(Failure ? `A move failed at ${Failure.At}: ${Failure.Reason}.${retry}` : "")}
     ${Failover && html`<p class="note">${prose(Failover.Summary)}</p>`}
     ${volume.Replication && replicationSection(name, volume.Replication)}

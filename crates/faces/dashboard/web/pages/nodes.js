@@ -12,7 +12,6 @@ import {
   button,
   chips,
   copyable,
-  failure,
   heading,
   inspection,
   link,
@@ -181,8 +180,9 @@ function Node({ node, view }) {
     Inspect: data ? inspection(data) : loading(error),
   };
   return html`
-    ${trail(link("#/nodes", "Nodes"))} ${heading(node.Name, status(node), actions(node))}
+    ${trail(link("#/nodes", "Nodes"))} ${heading(node.Name, status(node), html`<div class="row end">${actions(node)}</div>`)}
     ${meta(node.Leader ? "leader" : node.Role, node.Address, count(node.Cpus, "CPU"), bytes(node.Memory))}
     ${chips(labelLines(node))}
-    ${failure(node.Problem)} ${tabs(url`#/nodes/${node.id}`, view, views, { timeline: "history" })}`;
+    ${node.Problem && html`<p class="note ${nodeTone(node)}" role="alert">${prose(node.Problem)}</p>`}
+    ${tabs(url`#/nodes/${node.id}`, view, views, { timeline: "history" })}`;
 }

@@ -85,8 +85,10 @@ function totals() {
   const card = (title, shape, total, detail) => html`
     <a class="card" href="#/${title.toLowerCase()}"><span class="dim">${title}</span>${icon(shape)}<b>${total}</b>${detail}</a>`;
   /** @type {(total: number, well: number, state: string, tone: Tone) => Content} */
-  const share = (total, well, state, tone) =>
-    html`<small class=${well > 0 && "good"}>${well} ${state}${well < total && html`, <small class=${tone}>${total - well} not ${state}</small>`}</small>`;
+  function share(total, well, state, tone) {
+    const faulty = well < total && html`<small class=${tone}>${total - well} not ${state}</small>, `;
+    return html`<small>${faulty}<small class=${well > 0 && "good"}>${well} ${state}</small></small>`;
+  }
   const running = [...swarm.Tasks.values()].filter((task) => task.State === "running").length + swarm.UnlistedRunning;
   const tasks = swarm.Tasks.size + swarm.UnlistedTasks;
   const ready = nodes().filter((node) => node.State === "ready").length;
@@ -139,12 +141,11 @@ function Problems({ cards }) {
       tone: alertTone(`task-failing/${Name}`),
       text: [link(url`#/services/${id}`, Name), prose(`: ${Finding?.Says ?? (Health.Summary || Health.State)}`)],
     }));
-  const alerts = [...swarm.Alerts]
-    .filter(([key]) => !/^(task-failing|node-down)/.test(key))
-    .map(([key, text]) => linked(alertTone(key), text, rows?.find((row) => row.ID === key)?.Page));
+  const shown = [...swarm.Alerts].filter(([key]) => !/^(task-failing|node-down)/.test(key));
+  const alerts = shown.map(([key, text]) => linked(alertTone(key), text, rows?.find((row) => row.ID === key)?.Page));
   const ofNodes = nodes()
-    .filter((node) => node.Problem)
-    .map((node) => linked("bad", node.Problem, url`#/nodes/${node.id}`));
+    .filter(({ Problem }) => Problem && !shown.some(([, text]) => text.includes(Problem)))
+    .map((node) => linked(nodeTone(node), node.Problem, url`#/nodes/${node.id}`));
   const all = faultsFirst([...ofNodes, ...alerts, ...failing], (problem) => problem.tone);
   const notes = all.map(({ tone, text }) => html`<p class="note ${tone}">${text}</p>`);
   const more = notes.splice(MAX_PROBLEMS);

@@ -4,7 +4,7 @@ import { base64, editableText } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { services, swarm } from "../lib/swarm.js";
-import { commas, empty, heading, serviceLink, stackLink } from "../parts/basics.js";
+import { commas, empty, heading, prose, serviceLink, stackLink } from "../parts/basics.js";
 import { action, ask, field, reviewButton } from "../parts/dialog.js";
 import { table, timeColumn } from "../parts/table.js";
 import { showRollout } from "../stacks/rollout.js";
@@ -91,7 +91,7 @@ function List({ kind }) {
   const none = empty(
     kind === "secret" ? "Lock" : "FileCog",
     `There are no ${kind}s.`,
-    `A ${kind} is a file that the swarm hands to tasks. A stack declares its own under ${kind}s: in its Compose file.`,
+    prose(`A ${kind} is a file that the swarm hands to tasks. A stack declares its own in the \`${kind}s\` section.`),
   );
   return [
     heading(kind === "secret" ? "Secrets" : "Configs", isAdmin() && creation),

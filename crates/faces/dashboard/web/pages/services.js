@@ -106,7 +106,11 @@ export function ServiceTable({ rows }) {
     ["Image", (it) => it.Image, (it) => offer(it) ?? ""],
     ["Ports", (it) => it.Ports],
   ];
-  const none = empty("Boxes", "There are no services.", "Services come from a stack, or from docker service create.");
+  const none = empty(
+    "Boxes",
+    "There are no services.",
+    prose("Services come from a stack, or from `docker service create`."),
+  );
   return html`
     ${table("services", { ...newest, data: rows, none, tone: (it) => it.Health.Tone }, columns, (it) => mayChange(it.Stack) && [runNow(it), scale(it), restart(it)])}
     <p>${rows.length > 0 && button("Check for newer images", check)}</p>`;
@@ -139,7 +143,8 @@ function Service({ service, view }) {
   const { Summary, Tone } = service.Health;
   // The explanation can have findings on a service that is well, such as a newer image.
   const tone = Tone === "good" && findings.length > 0 ? "warning" : Tone;
-  if (Summary && !findings.some(({ Says }) => Summary.includes(Says))) sentences.unshift(Summary);
+  const isRepeated = findings.some(({ Says }) => Summary.includes(Says) || Says.startsWith(Summary.replace(/\.$/, "")));
+  if (Summary && !isRepeated) sentences.unshift(Summary);
   // A service without such labels has decisions, too, if its tasks were evicted. An owner has one line there.
   const hasAutomation = service.Automation.length > 0 || (explanation?.Automation?.length ?? 0) > (Owner ? 1 : 0);
   const views = {

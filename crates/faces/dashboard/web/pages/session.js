@@ -97,7 +97,7 @@ export function Profile() {
   return html`
     ${heading("Profile", button("Sign out", signOut))}
     <div class="card stack">
-      <p>You are ${user.Name}, with the role ${user.Role}.</p>
+      <p>You are ${user.Name.replace(/^account /, "")}, with the role ${user.Role}.</p>
       ${user.Name.startsWith("account ") && html`<p>Password: ${password}</p><${SecondFactor} />`}
       <label class="row">
         Theme:

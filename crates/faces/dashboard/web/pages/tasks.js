@@ -15,6 +15,7 @@ import {
   loading,
   meta,
   nodeLink,
+  prose,
   stackLink,
   tabs,
   taskTone,
@@ -42,7 +43,7 @@ const COLUMNS = [
     (it) => `${it.State} ${it.Error}`.trim(),
     (it) => [
       tonedBadge(it.Outdated ? `${it.State}, outdated` : it.State, taskTone(it)),
-      it.Error && html`<small>${it.Error}</small>`,
+      it.Error && html`<small>${prose(it.Error)}</small>`,
     ],
   ],
   ["Image", (task) => task.Image],

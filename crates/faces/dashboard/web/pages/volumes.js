@@ -21,7 +21,7 @@ export function Volumes({ path }) {
 
 const List = () => [
   heading("Volumes", button("Refresh", reloadAll)),
-  html`<h2>Of services</h2>`,
+  html`<h2>Used by services</h2>`,
   homeTable(),
   html`<h2>On each node</h2>`,
   table(

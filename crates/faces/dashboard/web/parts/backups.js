@@ -52,13 +52,10 @@ export const backupState = ({
   facts({
     Schedule: Schedule || "none",
     "Next backup": when(NextDue),
-    "Last backup": LastGood && [
-      when(LastGood.Moment),
-      `, snapshot ${shortId(LastGood)} (${LastGood.Consistency}, ${bytes(LastGood.Bytes)})`,
-    ],
+    "Last backup": LastGood && [when(LastGood.Moment), `, snapshot ${shortId(LastGood)} (${bytes(LastGood.Bytes)})`],
     "Failed backup": describeFailure(Failure),
     "Test restore": when(TriedAt),
-    "Failed upkeep": describeFailure(UpkeepFailure),
+    "Failed maintenance": describeFailure(UpkeepFailure),
   }),
 ];
 
@@ -168,7 +165,7 @@ export function Snapshots({ query, trigger, second = false }) {
   /** @type {Column<SnapshotRow>[]} */
   const columns = [
     ["ID", shortId],
-    ["Volume", (snapshot) => snapshot.Volume],
+    ["Volume", ({ Volume }) => (Volume === SWARM_STATE ? "the swarm's state" : Volume)],
     exactTimeColumn("Time", (snapshot) => snapshot.Moment),
     ["Consistency", (snapshot) => snapshot.Consistency],
     sizeColumn("Size", (snapshot) => snapshot.Bytes),

@@ -115,8 +115,10 @@ export const toneOfTask = (state) => (state === "ready" ? "busy" : toneOf(state)
 export const taskTone = ({ State, Outdated }) => (Outdated && !isFault(toneOfTask(State)) ? "busy" : toneOfTask(State));
 
 /** @type {(node: NodeRow) => Tone} */
-export const nodeTone = ({ Problem, State, Availability }) =>
-  Problem ? "bad" : toneOf(State === "ready" ? Availability : State);
+export function nodeTone({ Problem, State, Availability }) {
+  if (Problem) return State === "down" ? "bad" : "warning";
+  return toneOf(State === "ready" ? Availability : State);
+}
 
 /** @type {(text: Content, tone: Tone) => Content} */
 export const tonedBadge = (text, tone) => html`<span class="badge ${tone}">${text}</span>`;

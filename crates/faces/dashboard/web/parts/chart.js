@@ -7,14 +7,15 @@ import { momentUrl, secondOf } from "./timeline.js";
 
 /**
  * `floor` is the lowest top of the axis.
- * @typedef {{ label: string, value: (point: Usage & Rates) => number | null }} Line
+ * @typedef {{ label: string, value: (point: Usage & RequestCounts) => number | null }} Line
  * @typedef {{ title: string, lines: Line[], format: (value: number) => string, floor: number }} Kind
- * @typedef {{ Start: number, Step: number, Points: ((Usage & Rates) | null)[] }} Series
+ * @typedef {{ Start: number, Step: number, Points: ((Usage & RequestCounts) | null)[] }} Series
  * @typedef {import("uplot")} Drawing
  */
 
 /** Violet and grey suit both themes, and neither stands for a fault. */
 const COLOURS = ["#8468e8", "#8a8d93"];
+const DARK_THEME = matchMedia("(prefers-color-scheme: dark)");
 const HEIGHT = 170;
 const CLICK_REACH_PIXELS = 3;
 /** The number of points by which each key moves. */
@@ -33,7 +34,8 @@ function tickLabel(second) {
 
 /** @type {(kind: Kind, step: number, element: HTMLElement) => import("uplot").Options} */
 function options({ lines, format, floor }, step, element) {
-  const axis = { stroke: getComputedStyle(element).color, grid: { stroke: "#8882", width: 1 }, ticks: { show: false } };
+  const stroke = () => getComputedStyle(element).color;
+  const axis = { stroke, grid: { stroke: "#8882", width: 1 }, ticks: { show: false } };
   const incrs = format === bytes ? Array.from({ length: 50 }, (_, power) => 2 ** power) : undefined;
   /** @type {import("uplot").Series[]} */
   const drawn = lines.map(({ label }, at) => ({
@@ -108,9 +110,12 @@ export function Chart({ kind, series, deploys, subject, Plot }) {
     plot.over.addEventListener("click", (event) => location.assign(urlOf(clickedPoint(plot, event, heights))));
     drawing.current = plot;
     const resize = () => plot.setSize({ width: box.current.clientWidth, height: HEIGHT });
-    addEventListener("resize", resize);
+    const ending = new AbortController();
+    addEventListener("resize", resize, { signal: ending.signal });
+    // A canvas does not follow the theme by itself.
+    DARK_THEME.addEventListener("change", () => plot.redraw(), { signal: ending.signal });
     return () => {
-      removeEventListener("resize", resize);
+      ending.abort();
       plot.destroy();
     };
   }, [series, deploys.length]);

@@ -14,16 +14,16 @@ const fields = (...names) => names.map((label) => ({ label, value: (point) => po
 
 /** @type {Kind[]} */
 const USAGE = [
-  { title: "CPU, of one core", lines: fields("Cpu"), format: percent, floor: 0.02 },
+  { title: "CPU, of one core", lines: [{ label: "CPU", value: (point) => point.Cpu }], format: percent, floor: 0.02 },
   { title: "Memory", lines: fields("Memory"), format: bytes, floor: 1024 },
   { title: "Network per second", lines: fields("Received", "Sent"), format: bytes, floor: 1024 },
   { title: "Disk per second", lines: fields("Read", "Written"), format: bytes, floor: 1024 },
 ];
 /** @type {Kind[]} */
 const NODE_USAGE = [...USAGE, { title: "Disk space", lines: fields("Disk"), format: bytes, floor: 1024 }];
-/** @param {Rates} rates */
+/** @param {RequestCounts} rates */
 const meanLatency = ({ Requests, Seconds }) => (Requests > 0 ? Seconds / Requests : null);
-/** @type {(label: keyof Rates) => Kind["lines"]} */
+/** @type {(label: keyof RequestCounts) => Kind["lines"]} */
 const perMinute = (label) => [{ label, value: (point) => 60 * point[label] }];
 /** @type {Kind[]} */
 const TRAFFIC = [

@@ -105,7 +105,12 @@ export function Logs({ of, range: firstRange = LIVE, between }) {
     return () => ending.abort();
   }, [query, swarm.connected, isLive && !/^(service|task)/.test(of) && swarm.Services.size]);
   useLayoutEffect(() => {
-    if (!held) box.current.scrollTop = box.current.scrollHeight;
+    if (held) return;
+    // The lines wrap anew when a phone is turned.
+    const observer = new ResizeObserver(() => box.current.scrollTo(0, box.current.scrollHeight));
+    observer.observe(box.current);
+    box.current.scrollTop = box.current.scrollHeight;
+    return () => observer.disconnect();
   }, [lines, held]);
 
   const isAtEnd = () => box.current.scrollHeight - box.current.scrollTop - box.current.clientHeight < 30;

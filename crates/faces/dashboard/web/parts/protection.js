@@ -56,7 +56,7 @@ export function Protection({ trigger }) {
     ["Name", (row) => row.Name, dataName],
     ["Kind", (row) => row.Kind],
     ["Protection", (row) => `${row.Protection} ${row.Note}`.trim(), protection],
-    ["Schedule", (row) => row.Schedule],
+    ["Schedule", (row) => row.Schedule, (row) => row.Schedule && html`<span class="unbroken">${row.Schedule}</span>`],
     timeOrNeverColumn("Last backup", (row) => row.LastBackup),
     timeColumn("Test restore", (row) => row.TriedAt),
     ["Would lose", (row) => row.WouldLose],

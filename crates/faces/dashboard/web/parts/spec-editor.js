@@ -57,7 +57,7 @@ export function SpecEditor({ service: { id, Name, Stack } }) {
           onChange=${(/** @type {string} */ text) => drafts.set(key, { ...draft, text })} />
       </div>
       <small>
-        The keys are those of docker service inspect. ${Stack && `The next deploy of ${Stack} overwrites these edits.`}
+        The keys are those of <code>docker service inspect</code>. ${Stack && `The next deploy of ${Stack} overwrites these edits.`}
       </small>
     <//>`;
 }

@@ -1,5 +1,5 @@
-// The requests, errors and latency of services and routes in the last ten minutes.
-import { compare, latency, percent, rate } from "../lib/format.js";
+// The requests, errors and latency of services and routes in the last hour.
+import { compare, latency, percent, total } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
 import { hashQuery, withQuery } from "../lib/place.js";
 import { swarm } from "../lib/swarm.js";
@@ -13,29 +13,34 @@ import { table } from "./table.js";
 /** @type {(service: string, route?: string) => string} */
 const trafficUrl = (service, route = "") => withQuery(url`#/services/${service}/traffic`, { route });
 
-/** The time that the manager averages over. It judges a service's errors over the same time. */
-const WINDOW = "last\u00a010\u00a0min";
+const WINDOW = "last\u00a0hour";
 /** The smallest share that `percent` does not round to zero. */
 const SMALLEST_SHARE = 0.001;
+/** @type {RequestCounts} */
+const NO_REQUESTS = { Requests: 0, Errors: 0, Refused: 0, Seconds: 0, Slow: 0 };
 
-/** @param {Rates} rates */
-const perMinute = (rates) => 60 * rates.Requests;
-/**
- * Requests that were the client's fault count neither way, as in the service's state.
- * @param {Rates} rates
- */
-const failedShare = (rates) => rates.Errors / (rates.Requests - rates.Refused);
-/** @param {Rates} rates */
-const meanLatency = (rates) => rates.Seconds / rates.Requests;
+/** @param {{ id: string }} row of a service or a route */
+const lastHour = ({ id }) => swarm.RequestsLastHour.get(id) ?? NO_REQUESTS;
+/** @param {RequestCounts} counts */
+const meanLatency = (counts) => counts.Seconds / counts.Requests;
 
 /**
- * The share of failed requests. It has the service's colour while the service has a fault.
- * @type {(rates: Rates, service: ServiceRow, noun?: string) => Content}
+ * The share of failed requests. Requests that were the client's fault count neither way, as in the service's state.
+ * @param {RequestCounts} counts
  */
-function failed(rates, { Health }, noun = "") {
-  const share = failedShare(rates) || 0;
-  const text = (share > 0 && share < SMALLEST_SHARE ? `<${percent(SMALLEST_SHARE)}` : percent(share)) + noun;
-  return share > 0 && isFault(Health.Tone) ? html`<span class="toned ${Health.Tone}">${text}</span>` : text;
+function failedShare({ Requests, Errors, Refused }) {
+  const share = Errors / (Requests - Refused);
+  return share < SMALLEST_SHARE ? `<${percent(SMALLEST_SHARE)}` : percent(share);
+}
+
+/**
+ * The number of failed requests. It has the service's colour while the service has a fault.
+ * @type {(counts: RequestCounts, service: ServiceRow, noun?: string) => Content}
+ */
+function failed(counts, { Health }, noun = "") {
+  if (Math.round(counts.Errors) === 0) return `0${noun}`;
+  const text = `${total(counts.Errors)}${noun}\u00a0(${failedShare(counts)})`;
+  return isFault(Health.Tone) ? html`<span class="toned ${Health.Tone}">${text}</span>` : text;
 }
 
 /** @type {Column<RouteTraffic>[]} */
@@ -43,19 +48,13 @@ const COLUMNS = [
   ["Route", (row) => row.Route, ({ Service, Route }) => link(trafficUrl(Service, Route), Route)],
   ["State", ({ service }) => service.Health.State, ({ service }) => routeState(service.Health)],
   ["Service", ({ service }) => service.Name, ({ service }) => serviceLink(service.Name)],
-  [`Requests, ${WINDOW}`, (row) => perMinute(row.Recent), (row) => requests(row.Recent)],
-  [
-    `Failed, ${WINDOW}`,
-    (row) => failedShare(row.Recent),
-    (row) => (row.Recent.Requests > 0 ? failed(row.Recent, row.service) : "–"),
-  ],
-  ["Mean latency", (row) => meanLatency(row.Recent), (row) => latency(meanLatency(row.Recent))],
+  [`Requests, ${WINDOW}`, (row) => Math.round(lastHour(row).Requests), (row) => total(lastHour(row).Requests)],
+  [`Failed, ${WINDOW}`, (row) => Math.round(lastHour(row).Errors), (row) => failed(lastHour(row), row.service)],
+  ["Mean latency", (row) => meanLatency(lastHour(row)), (row) => latency(meanLatency(lastHour(row)))],
 ];
 
 /** @param {Health} health */
 const routeState = (health) => (isFault(health.Tone) ? healthCell(health) : healthBadge(health));
-/** @param {Rates} rates */
-const requests = (rates) => (rates.Requests > 0 ? rate(perMinute(rates)) : "none");
 
 /** @type {(isWanted?: (service: ServiceRow) => boolean) => RouteTraffic[]} */
 export function routeTraffic(isWanted = () => true) {
@@ -70,8 +69,8 @@ export function routeTraffic(isWanted = () => true) {
 export const trafficTable = (routes) =>
   routes.length > 0 && table("traffic", { data: routes, tone: (row) => row.service.Health.Tone }, COLUMNS);
 
-/** @type {(rates: Rates, service: ServiceRow) => Content} */
-const quality = (rates, service) => [failed(rates, service, "\u00a0failed"), ` · ${latency(meanLatency(rates))}`];
+/** @type {(counts: RequestCounts, service: ServiceRow) => Content} */
+const quality = (counts, service) => [failed(counts, service, "\u00a0failed"), ` · ${latency(meanLatency(counts))}`];
 
 /**
  * The traffic of services in a list. A service without routes has an empty cell.
@@ -79,15 +78,12 @@ const quality = (rates, service) => [failed(rates, service, "\u00a0failed"), ` �
  */
 export const TRAFFIC_COLUMN = [
   `Requests, ${WINDOW}`,
-  ({ id }) => {
-    const rates = swarm.Traffic.get(id)?.Recent;
-    return rates ? perMinute(rates) : "";
-  },
+  (service) => (swarm.Traffic.has(service.id) ? Math.round(lastHour(service).Requests) : ""),
   (service) => {
-    const rates = swarm.Traffic.get(service.id)?.Recent;
-    if (!rates) return "";
-    const details = rates.Requests > 0 && html`<small class="figures">${quality(rates, service)}</small>`;
-    return [link(trafficUrl(service.id), requests(rates)), details];
+    if (!swarm.Traffic.has(service.id)) return "";
+    const counts = lastHour(service);
+    const details = counts.Requests > 0 && html`<small class="figures">${quality(counts, service)}</small>`;
+    return [link(trafficUrl(service.id), total(counts.Requests)), details];
   },
 ];
 
@@ -96,11 +92,12 @@ export const TRAFFIC_COLUMN = [
  * @param {string} id
  */
 export function trafficLine(id) {
-  const [rates, service] = [swarm.Traffic.get(id)?.Recent, swarm.Services.get(id)];
-  if (!rates || !service) return "";
-  const hasRequests = rates.Requests > 0;
-  const amount = hasRequests ? rate(perMinute(rates)).replace("/", " requests/") : "No requests";
-  return [link(trafficUrl(id), amount), hasRequests && [", ", failed(rates, service, "\u00a0failed")], ` (${WINDOW})`];
+  const service = swarm.Services.get(id);
+  if (!service || !swarm.Traffic.has(id)) return "";
+  const counts = lastHour(service);
+  const requests = `${total(counts.Requests)} ${Math.round(counts.Requests) === 1 ? "request" : "requests"}`;
+  const failures = counts.Requests > 0 && [", ", failed(counts, service, "\u00a0failed")];
+  return [link(trafficUrl(id), requests), ` in the ${WINDOW}`, failures];
 }
 
 /** @param {{ service: ServiceRow }} props */

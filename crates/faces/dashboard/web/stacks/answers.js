@@ -1,15 +1,10 @@
 // Finds the facts for a stack's summary: the services that do not run, and the backup status of the stack's data.
 
-/**
- * Paths that services mount to watch or steer the host, and that hold no data. These are the most common paths of
- * `is_system_path` in crates/pure/model/src/services/storage.rs. Any other path of that list is shown as not checked.
- */
-const SYSTEM_PATH = /^\/$|^\/(dev|proc|sys|run|var\/run|var\/log|etc\/localtime|etc\/timezone)(\/|$)|\.sock(et)?$/;
 /** The name of a folder's marker volume has at most this many characters of the folder's path. */
 const MARKER_CHARACTERS = 100;
 
 /**
- * Returns the services that have exited or are scaled to 0. Completed jobs and scheduled services have other states.
+ * Returns the services that have exited or are scaled to 0. Jobs, scheduled services and templates have other states.
  * @template {Pick<ServiceRow, "Health">} T
  * @param {T[]} services
  */
@@ -18,13 +13,24 @@ export const haltedServices = (services) =>
 
 /**
  * A folder with a home is listed under the name of its marker volume, such as `shop_host-srv-data-1f0c99a2` for
- * /srv/data. Returns whether the row stands for this path or for a folder above it.
- * @type {(row: DataRow, path: string) => boolean}
+ * /srv/data. Returns the folder that the row stands for, if that is this path or a folder above it.
+ * @type {(row: DataRow, path: string) => string | undefined}
  */
-function isMarkerOf({ Kind, Name }, path) {
+function markedFolder({ Kind, Name }, path) {
+  if (Kind !== "folder" || !path.startsWith("/")) return undefined;
   const folders = path.split("/").map((_, at, parts) => parts.slice(0, at + 1).join("/"));
-  const endings = folders.map((it) => `_host${it.replace(/[^a-zA-Z0-9]/gu, "-").slice(0, MARKER_CHARACTERS)}`);
-  return Kind === "folder" && endings.some((ending) => Name.replace(/-[0-9a-f]{8}$/, "").endsWith(ending));
+  /** @param {string} folder */
+  const ending = (folder) => `_host${folder.replace(/[^a-zA-Z0-9]/gu, "-").slice(0, MARKER_CHARACTERS)}`;
+  return folders.findLast((folder) => Name.replace(/-[0-9a-f]{8}$/, "").endsWith(ending(folder)));
+}
+
+/**
+ * Returns the name by which the user knows a row's data: a folder's path in place of its marker volume.
+ * @type {(row: DataRow, detail: { Services: Pick<StackMember, "Mounts">[] }) => string}
+ */
+export function dataName(row, { Services }) {
+  const mounts = Services.flatMap(({ Mounts }) => Mounts);
+  return mounts.map(({ Data }) => markedFolder(row, Data)).find(Boolean) ?? row.Name;
 }
 
 /**
@@ -37,7 +43,7 @@ function fitsTemplate(name, template) {
 }
 
 /**
- * Returns the rows of the backup status that describe a stack's data, and the sources of its writable mounts that have
+ * Returns the rows of the backup status that describe a stack's data, and the data of its writable mounts that has
  * no row. A missing row does not mean that there is no data. For example, the manager lists a folder without a home
  * only while a task mounts it, and only under one of the stacks that share it.
  * @param {string} stack
@@ -52,18 +58,15 @@ export function dataOfStack(stack, { Services, Volumes }, status) {
   for (const { Mounts, Nodes } of Services) {
     // The same path is another folder on another node.
     const isHere = (/** @type {DataRow} */ row) => Nodes.length > 0 && Nodes.every((node) => node === row.Node);
-    for (const { Kind, Source, ReadOnly } of Mounts) {
-      const source = Source.replace(/\/+/g, "/").replace(/(.)\/$/, "$1");
-      // A volume without a name ends with its task.
-      if (Kind === "bind" ? SYSTEM_PATH.test(source) : Kind !== "volume" || !source) continue;
+    for (const { Data, ReadOnly } of Mounts.filter((mount) => mount.Data)) {
       const rows = status.filter(
         (row) =>
-          row.Name === source ||
-          (own.has(row) && fitsTemplate(row.Name, source)) ||
-          (Kind === "bind" && (own.has(row) || isHere(row)) && isMarkerOf(row, source)),
+          row.Name === Data ||
+          (own.has(row) && fitsTemplate(row.Name, Data)) ||
+          ((own.has(row) || isHere(row)) && markedFolder(row, Data)),
       );
       for (const row of rows) found.add(row);
-      if (rows.length === 0 && !ReadOnly) unchecked.add(source);
+      if (rows.length === 0 && !ReadOnly) unchecked.add(Data);
     }
   }
   return { rows: status.filter((row) => found.has(row)), unchecked: [...unchecked] };

@@ -25,10 +25,10 @@ function routeStrip({ Rule, URL, Problem }) {
 }
 
 /** @type {(mount: MountRow, volumes: StackVolume[]) => Content} */
-function mountStrip({ Kind, Source, Target }, volumes) {
+function mountStrip({ Kind, Source, Target, Data }, volumes) {
   const volume = Kind === "volume" && volumes.find(({ Name }) => Name === Source);
-  if (!volume)
-    return strip(Kind === "files" ? "File" : "HardDrive", Kind === "bind" ? `${Source} → ${Target}` : Target);
+  const source = Kind === "bind" ? Source : Data;
+  if (!volume) return strip(Kind === "files" ? "File" : "HardDrive", source ? `${source} → ${Target}` : Target);
   const { Name, Home, Bytes, Health } = volume;
   const isWell = Health.Tone === "good" || Health.Tone === "idle";
   const details = [!isWell && Health.State, Home && `on ${Home}`, Bytes !== null && bytes(Bytes)].filter(Boolean);

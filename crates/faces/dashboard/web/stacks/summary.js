@@ -6,7 +6,7 @@ import { backupTarget, services, swarm } from "../lib/swarm.js";
 import { isFault } from "../lib/tones.js";
 import { commas, link, prose, when } from "../parts/basics.js";
 import { PROTECTIONS } from "../parts/protection.js";
-import { dataOfStack, haltedServices } from "./answers.js";
+import { dataName, dataOfStack, haltedServices } from "./answers.js";
 
 const MAX_NAMES = 3;
 const RELOAD_SECONDS = 30;
@@ -124,7 +124,9 @@ function Data({ stack, detail }) {
     return card("Data", "idle", "Nothing to back up", "No service writes to a named volume or a data folder.");
   const { tone, answer } = PROTECTIONS[worst.Protection] ?? { tone: "warning", answer: capitalised(worst.Protection) };
   const alike = rows.filter((row) => row.Protection === worst.Protection);
-  const names = alike.map(({ Name }) => link(swarm.Volumes.has(Name) ? url`#/volumes/${Name}` : "#/backups", Name));
+  const names = alike.map((row) =>
+    link(swarm.Volumes.has(row.Name) ? url`#/volumes/${row.Name}` : "#/backups", dataName(row, detail)),
+  );
   const [oldest] = alike.map((row) => row.LastBackup).sort();
   const note = noTarget || (worst.Note && prose(worst.Note));
   const lastBackup = oldest && ["Last backup ", when(oldest)];
