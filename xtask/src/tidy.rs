@@ -58,7 +58,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-consensus", &["skep-store", "skep-model"]),
     ("skep-os", &["skep-model"]),
     ("skep-client", &["skep-os"]),
-    ("skep-provision", &["skep-model"]),
+    ("skep-provision", &["skep-api", "skep-model"]),
     ("skep-outbound", &["skep-os"]),
     ("skep-mirror", &[]),
     ("skep-drbd", &["skep-os", "skep-model"]),

@@ -87,7 +87,8 @@ impl Login {
         }
         let api = connect(&swarm)?;
         api.get::<Value>("/skep/stacks").await?;
-        skep_provision::host::swarm_id(&api.get("/info").await?).clone_into(&mut swarm.id);
+        let info = skep_provision::docker::parse("/info", &api.get("/info").await?)?;
+        skep_provision::host::swarm_id(&info).clone_into(&mut swarm.id);
         context::check_name(&name, &swarm.id, &[&swarm.url])?;
         let identity: Value = api.get("/skep/session").await?;
         println!(

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde_json::Value;
+use skep_provision::docker::{Info, Node, parse, parse_list};
 use skep_provision::host::swarm_id;
 use skep_provision::setup::newest_change;
 
@@ -41,10 +41,11 @@ pub(crate) fn switch() -> Option<String> {
 }
 
 /// Returns the swarm and its nodes, if its URL leads to one of its managers. The host may be in another swarm by now.
-async fn probe(name: &str, swarm: KnownSwarm) -> Option<(KnownSwarm, Vec<Value>)> {
+async fn probe(name: &str, swarm: KnownSwarm) -> Option<(KnownSwarm, Vec<Node>)> {
     let mut api = Api::new(swarm.client(name).ok()?).ok()?;
     api.client.ssh_options.extend(PROBE_OPTIONS.map(str::to_owned));
     let answers = async { tokio::try_join!(api.get("/info"), api.get("/nodes")) };
     let (info, nodes) = tokio::time::timeout(PROBE_LIMIT, answers).await.ok()?.ok()?;
+    let (info, nodes) = (parse::<Info>("/info", &info).ok()?, parse_list("/nodes", &nodes).ok()?);
     (swarm_id(&info) == swarm.id).then_some((swarm, nodes))
 }

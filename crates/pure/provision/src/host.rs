@@ -3,10 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use skep_model::networking::encryption::is_public;
 
-use crate::json::{items, text};
+use crate::docker::{Info, LocalNodeState};
 use crate::release::Format;
 
 /// The script whose output [`Facts::parse`] reads.
@@ -85,15 +84,35 @@ pub struct Member {
 
 impl Member {
     /// Reads the answer to `GET /info`.
-    pub fn of(info: &Value) -> Option<Self> {
-        let swarm = &info["Swarm"];
-        (!matches!(text(&swarm["LocalNodeState"]), "" | "inactive")).then(|| Self {
+    pub fn of(info: &Info) -> Option<Self> {
+        let swarm = &info.swarm;
+        (swarm.local_node_state != LocalNodeState::Inactive).then(|| Self {
             swarm_id: swarm_id(info).to_owned(),
-            node_id: text(&swarm["NodeID"]).to_owned(),
-            is_manager: swarm["ControlAvailable"] == true,
-            address: text(&swarm["NodeAddr"]).parse().ok(),
+            node_id: swarm.node_id.clone(),
+            is_manager: swarm.control_available,
+            address: swarm.node_addr.parse().ok(),
         })
     }
+}
+
+/// A line of `skep doctor --format json`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DoctorFinding {
+    check: String,
+    state: DoctorState,
+    says: String,
+    #[serde(default)]
+    advice: String,
+}
+
+#[derive(PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum DoctorState {
+    Ok,
+    Fails,
+    #[serde(other)]
+    Warning,
 }
 
 /// Sentences for the user. With a refusal, nothing is changed.
@@ -180,24 +199,25 @@ impl Facts {
     }
 
     /// Sorts the findings of `skep doctor` on this host. One that is in a swarm already must not keep others out.
-    pub fn judge(&self, findings: &Value, remarks: &mut Remarks) {
+    pub fn judge(&self, findings: &[DoctorFinding], remarks: &mut Remarks) {
         if self.serves_web && self.program.is_none() && !self.has_dockerd {
             remarks.notes.push(format!(
                 "{}: another program has the port 80 or 443, so your sites will not answer there: stop it",
                 self.destination
             ));
         }
-        for finding in items(findings).iter().filter(|finding| finding["State"] != "ok") {
-            let check = text(&finding["Check"]);
+        for finding in findings.iter().filter(|finding| finding.state != DoctorState::Ok) {
+            let check = finding.check.as_str();
             // The setup opens ufw and firewalld itself, and Docker's published ports pass all such rules.
             let is_opened = check == WEB_PORTS_CHECK && (self.firewall.is_some() || self.has_dockerd);
             if is_opened || check == "other engines" || (check == "ports of a swarm" && self.has_dockerd) {
                 continue;
             }
-            let is_fatal =
-                finding["State"] == "fails" && self.member.is_none() && !matches!(check, "DNS" | "certificates");
+            let is_fatal = finding.state == DoctorState::Fails
+                && self.member.is_none()
+                && !matches!(check, "DNS" | "certificates");
             let list = if is_fatal { &mut remarks.refusals } else { &mut remarks.notes };
-            let sentence = format!(": {check}: {} ({})", text(&finding["Says"]), text(&finding["Advice"]));
+            let sentence = format!(": {check}: {} ({})", finding.says, finding.advice);
             match list.iter_mut().find(|line| line.ends_with(&sentence)) {
                 Some(line) => line.insert_str(line.len() - sentence.len(), &format!(", {}", self.destination)),
                 None => list.push(format!("{}{sentence}", self.destination)),
@@ -228,6 +248,6 @@ pub fn quoted(text: &str) -> String {
 }
 
 /// Reads the answer of a manager to `GET /info`.
-pub fn swarm_id(info: &Value) -> &str {
-    text(&info["Swarm"]["Cluster"]["ID"])
+pub fn swarm_id(info: &Info) -> &str {
+    &info.swarm.cluster.id
 }

@@ -1,5 +1,5 @@
-//! Helpers that read Docker's objects as untyped JSON. `skep takeover` copies these objects from Docker Swarm to skep,
-//! and must preserve even the fields that skep does not know.
+//! Helpers for untyped JSON, such as the requests that are cut out of Docker's objects. The module `docker` has the
+//! types by which those objects are read.
 
 use serde_json::Value;
 
@@ -14,12 +14,6 @@ pub fn items(value: &Value) -> &[Value] {
 /// The name of a swarm's object, a volume, a network or a container.
 pub fn name(object: &Value) -> &str {
     text(object["Spec"].get("Name").unwrap_or(&object["Name"])).trim_start_matches('/')
-}
-
-pub(crate) fn push(list: &mut Value, item: Value) {
-    if !items(list).contains(&item) {
-        *list = items(list).iter().cloned().chain([item]).collect();
-    }
 }
 
 pub(crate) fn pick(object: &Value, keys: &[&str]) -> Value {

@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 pub mod dead_node;
+pub mod docker;
 pub mod host;
 pub mod json;
 pub mod network;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::docker::{Container, Whole};
 use crate::network::Port;
 use crate::takeover::{HostPlan, Objects, Place, Record};
 
@@ -84,7 +85,7 @@ pub enum Request {
     DryRun {
         init: Value,
         objects: Objects,
-        containers: Vec<Value>,
+        containers: Vec<Whole<Container>>,
     },
     /// Empties skep's data root. The folder with its earlier content, or null.
     MakeRoom,

@@ -11,12 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use skep_model::networking::doctor::Finding;
 use skep_model::networking::encryption::is_public;
 
+use crate::docker::Info;
 use crate::host::Facts;
-use crate::json::text;
 use crate::network::{Heard, Port};
 use crate::provider;
 
@@ -89,8 +88,9 @@ pub fn visitors_address(host: &Facts, named: Option<IpAddr>, is_direct: bool) ->
 
 /// Returns the first name that a pull from Docker Hub looks up, from the answer to `GET /info`. It is `None` if the
 /// proxy or the mirror is given as an address.
-pub fn name_to_look_up(info: &Value) -> Option<&str> {
-    let urls = [text(&info["HttpsProxy"]), text(&info["RegistryConfig"]["Mirrors"][0]), DOCKER_HUB];
+pub fn name_to_look_up(info: &Info) -> Option<&str> {
+    let mirror = info.registry_config.mirrors.first().map_or("", String::as_str);
+    let urls = [info.https_proxy.as_str(), mirror, DOCKER_HUB];
     let url = urls.into_iter().find(|url| !url.is_empty())?;
     let name = url.rsplit("://").next()?.rsplit('@').next()?.split(['/', ':']).next()?;
     let is_name = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter));

@@ -2,10 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use serde_json::Value;
-
+use crate::docker::Node;
 use crate::host::Facts;
-use crate::json::text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
@@ -17,8 +15,8 @@ pub enum Entry {
 }
 
 /// Returns how new a manager's list of nodes is. One that was removed while it was down still has its old list.
-pub fn newest_change(nodes: &[Value]) -> Option<u64> {
-    nodes.iter().filter_map(|node| node["Version"]["Index"].as_u64()).max()
+pub fn newest_change(nodes: &[Node]) -> Option<u64> {
+    nodes.iter().map(|node| node.version.index).max()
 }
 
 /// Returns the positions of all managers after the setup, or none if it adds no manager to another.
@@ -33,10 +31,9 @@ pub fn grown_managers(hosts: &[&Facts], entries: &[Entry]) -> Vec<usize> {
 }
 
 /// Returns what each host does. `nodes` is the newest list of the managers among them.
-pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Result<Vec<Entry>, String> {
-    let node_of = |host: &Facts| {
-        nodes.iter().find(|node| host.member.as_ref().is_some_and(|member| node["ID"] == member.node_id))
-    };
+pub fn entries(hosts: &[&Facts], nodes: &[Node], managers: Option<usize>) -> Result<Vec<Entry>, String> {
+    let node_of =
+        |host: &Facts| nodes.iter().find(|node| host.member.as_ref().is_some_and(|member| node.id == member.node_id));
     if let Some(stranger) = hosts.iter().find(|host| host.member.is_some() && node_of(host).is_none()) {
         return Err(format!(
             "{} is in another swarm, or none of its managers was named: name the hosts of one swarm, with a manager. \
@@ -44,31 +41,29 @@ pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Re
             stranger.destination
         ));
     }
+    let is_named = |node: &Node| hosts.iter().any(|host| node_of(host).is_some_and(|own| own.id == node.id));
     let new = hosts.iter().filter(|host| host.member.is_none()).count();
-    let unnamed = nodes
-        .iter()
-        .filter(|node| node["Status"]["State"] == "ready" && !hosts.iter().any(|host| node_of(host) == Some(node)));
-    let unnamed = Vec::from_iter(unnamed.map(|node| text(&node["Description"]["Hostname"])));
+    let unnamed = nodes.iter().filter(|node| node.is_ready() && !is_named(node));
+    let unnamed = Vec::from_iter(unnamed.map(|node| node.description.hostname.as_str()));
     if new > 0 && !unnamed.is_empty() && hosts.iter().any(|host| host.firewall.is_some()) {
         return Err(format!(
             "the firewalls must be opened between all hosts of the swarm: name {} too",
             unnamed.join(", ")
         ));
     }
-    let is_manager = |node: &Value| node["Spec"]["Role"] == "manager";
-    for node in nodes.iter().filter(|node| new > 0 && !hosts.iter().any(|host| node_of(host) == Some(node))) {
+    for node in nodes.iter().filter(|node| new > 0 && !is_named(node)) {
         let is_reinstalled = |host: &&Facts| {
-            host.member.is_none() && host.addresses.iter().any(|address| node["Status"]["Addr"] == address.to_string())
+            host.member.is_none() && host.addresses.iter().any(|address| node.status.addr == address.to_string())
         };
-        if hosts.iter().any(is_reinstalled) || (is_manager(node) && node["Status"]["State"] != "ready") {
-            let name = text(&node["Description"]["Hostname"]);
+        if hosts.iter().any(is_reinstalled) || (node.is_manager() && !node.is_ready()) {
+            let name = node.description.hostname.as_str();
             return Err(format!(
                 "the swarm still counts on its node {name}: start that, or add `--forget {name}` if it is gone for good"
             ));
         }
     }
-    let present = nodes.iter().filter(|node| is_manager(node)).count();
-    let possible = present + hosts.iter().filter(|host| !node_of(host).is_some_and(is_manager)).count();
+    let present = nodes.iter().filter(|node| node.is_manager()).count();
+    let possible = present + hosts.iter().filter(|host| !node_of(host).is_some_and(Node::is_manager)).count();
     let wanted = match managers {
         Some(wanted) if wanted > possible => return Err(format!("{wanted} managers need as many hosts")),
         Some(wanted) if wanted < present => {
@@ -81,7 +76,7 @@ pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Re
     };
     let mut lacking = wanted.saturating_sub(present);
     let entry = |(position, host): (usize, &&Facts)| {
-        if node_of(host).is_some_and(is_manager) {
+        if node_of(host).is_some_and(Node::is_manager) {
             return Entry::Stay;
         }
         let leads = lacking > 0;
@@ -98,8 +93,8 @@ pub fn entries(hosts: &[&Facts], nodes: &[Value], managers: Option<usize>) -> Re
 }
 
 /// Whether these nodes are one manager and nothing else. No other host knows its address then, so that can change.
-pub fn is_alone(nodes: &[Value]) -> bool {
-    matches!(nodes, [only] if only["Spec"]["Role"] == "manager")
+pub fn is_alone(nodes: &[Node]) -> bool {
+    matches!(nodes, [only] if only.is_manager())
 }
 
 /// Returns the present address of a member that is to get another.
@@ -162,7 +157,8 @@ mod tests {
                 .map(|(id, kind)| Facts { member: (kind != 'n').then(|| member(id)), ..Facts::default() }),
         );
         let node = |(id, kind): (usize, &str)| serde_json::json!({ "ID": id.to_string(), "Spec": { "Role": if kind == "m" { "manager" } else { "worker" } } });
-        entries(&Vec::from_iter(&facts), &Vec::from_iter(hosts.match_indices(['m', 'w']).map(node)), None)
+        let nodes = crate::docker::parse_list("/nodes", &hosts.match_indices(['m', 'w']).map(node).collect()).unwrap();
+        entries(&Vec::from_iter(&facts), &nodes, None)
     }
 
     #[test]

@@ -16,5 +16,5 @@ pub use self::back::{
 };
 pub use self::plan::{missing_tasks, plan};
 pub use self::types::{
-    HostPlan, HostSurvey, Object, Objects, Place, Plan, Record, Stage, Survey, Transfer, VolumePlan,
+    Creation, HostPlan, HostSurvey, Object, Objects, Place, Plan, Record, Stage, Survey, Transfer, VolumePlan,
 };

@@ -13,6 +13,7 @@ use skep_model::admin::access::{Role, check_name, check_password};
 use skep_model::admin::settings::Settings;
 use skep_model::data::backup::RecoveryKey;
 use skep_model::monitoring::overview::TargetRow;
+use skep_provision::docker::Identity;
 use skep_provision::setup::alert_setting;
 
 use super::fleet::say;
@@ -164,7 +165,7 @@ impl Extras<'_> {
     pub(super) async fn read_password(&mut self, manager: Option<&Host>) -> anyhow::Result<()> {
         let Some(name) = &self.account else { return Ok(()) };
         if let Some(manager) = manager
-            && manager.list(ACCOUNTS).await?.iter().any(|account| account["Name"] == *name)
+            && manager.list::<Identity>(ACCOUNTS).await?.iter().any(|account| account.name() == name)
         {
             say(&format!("The account {name} exists, and keeps its password."));
         } else {

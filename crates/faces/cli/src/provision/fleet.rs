@@ -8,8 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::Args;
 use futures_util::future::join_all;
-use serde_json::Value;
-use skep_provision::host::{Facts, Remarks, swarm_id};
+use skep_provision::host::{DoctorFinding, Facts, Remarks, swarm_id};
 use skep_provision::network::{Heard, Port};
 use skep_provision::protocol::Request;
 
@@ -150,7 +149,7 @@ impl FleetFlags {
 }
 
 pub(super) async fn examine(hosts: &[Host], remarks: &mut Remarks) -> anyhow::Result<()> {
-    let findings = each(hosts, async |host| host.ask::<Value>(Request::Examine).await).await?;
+    let findings = each(hosts, async |host| host.ask::<Vec<DoctorFinding>>(Request::Examine).await).await?;
     hosts.iter().zip(findings).for_each(|(host, findings)| host.facts.judge(&findings, remarks));
     Ok(())
 }

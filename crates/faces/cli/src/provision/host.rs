@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use skep_provision::docker::{Info, LocalNodeState, Node, Reachability, Role, Swarm, Versioned, parse, parse_list};
 use skep_provision::host::{Facts, Member, PROBE, Rights, quoted};
-use skep_provision::json::{items, remove, text};
+use skep_provision::json::remove;
 use skep_provision::protocol::{GREETING, HEARTBEAT, Reply, Request, UNKNOWN_REQUEST};
 use skep_provision::release::Format;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines, empty};
@@ -162,7 +163,7 @@ impl Host {
             bail!(Lost { destination: self.ssh.destination.clone(), reason });
         };
         match serde_json::from_str::<Reply>(&line)? {
-            Ok(value) => Ok(Some(serde_json::from_value(value)?)),
+            Ok(value) => Ok(Some(serde_json::from_value(value).with_context(|| self.ssh.destination.clone())?)),
             Err(error) if error == UNKNOWN_REQUEST => Ok(None),
             Err(error) => Err(anyhow!("{}: {error}", self.ssh.destination)),
         }
@@ -176,12 +177,16 @@ impl Host {
         self.ask::<Value>(request).await.map(drop)
     }
 
-    pub(super) async fn get(&self, path: &str) -> anyhow::Result<Value> {
+    pub(super) async fn get_json(&self, path: &str) -> anyhow::Result<Value> {
         self.ask(Request::Call { method: "GET".into(), path: path.into(), body: Value::Null }).await
     }
 
-    pub(super) async fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
-        Ok(items(&self.get(path).await?).to_vec())
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        parse(path, &self.get_json(path).await?).with_context(|| self.ssh.destination.clone())
+    }
+
+    pub(super) async fn list<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
+        parse_list(path, &self.get_json(path).await?).with_context(|| self.ssh.destination.clone())
     }
 
     pub(super) async fn post(&self, path: &str, body: Value) -> anyhow::Result<()> {
@@ -191,9 +196,9 @@ impl Host {
     /// Changes the spec of a node, a service or the swarm.
     pub(super) async fn update(&self, path: &str, edit: impl Fn(&mut Value)) -> anyhow::Result<()> {
         retry(PATIENCE, async || {
-            let mut object = self.get(path).await?;
-            edit(&mut object["Spec"]);
-            self.post(&format!("{path}/update?version={}", object["Version"]["Index"]), object["Spec"].take()).await
+            let Versioned { version, mut spec } = self.get(path).await?;
+            edit(&mut spec);
+            self.post(&format!("{path}/update?version={}", version.index), spec).await
         })
         .await
     }
@@ -201,9 +206,9 @@ impl Host {
     /// Waits for the end of a join that an earlier attempt has begun.
     pub(super) async fn member(&self) -> anyhow::Result<Option<Member>> {
         retry(PATIENCE, async || {
-            let info = self.get("/info").await?;
+            let info: Info = self.get("/info").await?;
             ensure!(
-                info["Swarm"]["LocalNodeState"] != "pending",
+                info.swarm.local_node_state != LocalNodeState::Pending,
                 "{}: it does not reach the managers of its swarm",
                 self.ssh.destination
             );
@@ -229,17 +234,16 @@ impl Host {
 
     /// Gives the only node of a swarm another address, as `docker swarm init --force-new-cluster` does.
     pub(super) async fn change_address(&self, address: &str) -> anyhow::Result<()> {
-        let mut spec = self.get("/swarm").await?["Spec"].take();
+        let mut spec = self.get::<Versioned>("/swarm").await?.spec;
         remove(&mut spec["CAConfig"], "SigningCACert");
         self.init(address, json!({ "ForceNewCluster": true, "Spec": spec })).await
     }
 
     pub(super) async fn join(&self, address: &str, manager: &Self, as_manager: bool) -> anyhow::Result<()> {
-        let swarm = retry(PATIENCE, async || manager.get("/swarm").await).await?;
-        let token = &swarm["JoinTokens"][if as_manager { "Manager" } else { "Worker" }];
-        let info = manager.get("/info").await?;
-        let managers =
-            Vec::from_iter(items(&info["Swarm"]["RemoteManagers"]).iter().map(|manager| text(&manager["Addr"])));
+        let swarm: Swarm = retry(PATIENCE, async || manager.get("/swarm").await).await?;
+        let token = if as_manager { swarm.join_tokens.manager } else { swarm.join_tokens.worker };
+        let info: Info = manager.get("/info").await?;
+        let managers = Vec::from_iter(info.swarm.remote_managers.iter().map(|manager| &manager.addr));
         let request = json!({
             "ListenAddr": "0.0.0.0:2377",
             "AdvertiseAddr": address,
@@ -254,13 +258,10 @@ impl Host {
     /// On a manager: waits until a node is ready in its role.
     pub(super) async fn await_node(&self, id: &str) -> anyhow::Result<()> {
         retry(PATIENCE, async || {
-            let node = self.get(&format!("/nodes/{id}")).await?;
-            let has_role = node["Spec"]["Role"] == "worker" || node["ManagerStatus"]["Reachability"] == "reachable";
-            ensure!(
-                node["Status"]["State"] == "ready" && has_role,
-                "{} does not become ready",
-                text(&node["Description"]["Hostname"])
-            );
+            let node: Node = self.get(&format!("/nodes/{id}")).await?;
+            let has_role =
+                node.spec.role == Role::Worker || node.manager_status.reachability == Reachability::Reachable;
+            ensure!(node.is_ready() && has_role, "{} does not become ready", node.description.hostname);
             Ok(())
         })
         .await

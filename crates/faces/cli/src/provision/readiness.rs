@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use skep_provision::docker::Info;
 use skep_provision::network::Port;
 use skep_provision::protocol::Request;
 use skep_provision::readiness::{Holder, Lookup, Readiness, Trial, WEB_PORTS, name_to_look_up, visitors_address};
@@ -64,7 +65,7 @@ async fn address_of(host: &Host) -> anyhow::Result<Option<IpAddr>> {
 }
 
 async fn look_up(host: &Host) -> anyhow::Result<Option<(String, Lookup)>> {
-    let info = host.get("/info").await?;
+    let info: Info = host.get("/info").await?;
     let Some(name) = name_to_look_up(&info) else { return Ok(None) };
     let lookup: Option<Option<Lookup>> = host.ask_if_known(Request::LookUp(name.to_owned())).await?;
     Ok(lookup.flatten().map(|lookup| (name.to_owned(), lookup)))

@@ -11,8 +11,8 @@ use skep_api::service::Service;
 use skep_api::upkeep::{UpgradeHost, UpgradePlan};
 use skep_model::data::backup::policy::PROMOTE_LABEL;
 use skep_model::monitoring::overview::VolumeRow;
+use skep_provision::docker::{Info, parse};
 use skep_provision::host::Rights;
-use skep_provision::json::text;
 use tokio::io::empty;
 
 use super::fleet::say;
@@ -132,7 +132,7 @@ impl Reboot {
             if let Ok(Ok(info)) =
                 tokio::time::timeout(ANSWER_TIME, api_at(name, swarm, url)?.get::<Value>("/info")).await
             {
-                urls.push((text(&info["Swarm"]["NodeID"]).to_owned(), url));
+                urls.push((parse::<Info>("/info", &info).with_context(|| url.clone())?.swarm.node_id, url));
             }
         }
         let mut servers = Vec::new();

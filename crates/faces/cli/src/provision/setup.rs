@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use skep_model::monitoring::overview::VolumeRow;
 use skep_model::networking::doctor::Diagnosis;
 use skep_provision::dead_node;
+use skep_provision::docker::{Identity, Node, Swarm};
 use skep_provision::host::Remarks;
-use skep_provision::json::text;
 use skep_provision::network::{self, DATA_PATH_PORT, Heard, Missed, Port};
 use skep_provision::protocol::Request;
 use skep_provision::setup::{Entry, describe, entries, former_address, grown_managers, is_alone, newest_change};
@@ -63,10 +63,6 @@ pub struct Setup {
     extras: ExtraFlags,
 }
 
-fn is_named(node: &Value, name: &str) -> bool {
-    node["ID"] == name || node["Description"]["Hostname"] == name
-}
-
 fn first_manager(hosts: &[Host]) -> Option<&Host> {
     hosts.iter().find(|host| is_manager(host))
 }
@@ -88,7 +84,7 @@ impl Setup {
         let mut hosts = self.fleet.connect(&self.hosts).await?;
 
         for host in hosts.iter_mut().filter(|host| !host.facts.has_dockerd) {
-            if host.get("/_ping").await.is_ok() {
+            if host.get_json("/_ping").await.is_ok() {
                 host.facts.member = host.member().await?;
             }
         }
@@ -98,7 +94,10 @@ impl Setup {
         }
 
         let data_path = match first_manager(&hosts) {
-            Some(manager) => serde_json::from_value(manager.get("/swarm").await?["DataPathPort"].take())?,
+            Some(manager) => {
+                let port = manager.get::<Swarm>("/swarm").await?.data_path_port;
+                port.and_then(|port| port.try_into().ok()).context("the swarm has no valid DataPathPort")?
+            }
             None => DATA_PATH_PORT,
         };
         let ports = network::ports(data_path);
@@ -111,7 +110,7 @@ impl Setup {
             fleet::refuse(&[format!("{far}: add --managers 1, or name hosts that are near each other first")])?;
         }
         let is_unused = match first_manager(&hosts) {
-            Some(manager) => manager.list("/services").await?.is_empty(),
+            Some(manager) => manager.list::<Identity>("/services").await?.is_empty(),
             None => true,
         };
         if is_unused && !self.fleet.yes && !self.fleet.dry_run {
@@ -211,19 +210,19 @@ impl Setup {
         fleet::refuse(&remarks.refusals).and(Ok((addresses, heard)))
     }
 
-    fn forgets(&self, node: &Value) -> bool {
-        node["Status"]["State"] != "ready" && self.forget.iter().any(|name| is_named(node, name))
+    fn forgets(&self, node: &Node) -> bool {
+        !node.is_ready() && self.forget.iter().any(|name| node.is_named(name))
     }
 
     /// Returns what the owner must do about the volumes and the addresses of the nodes that are forgotten.
     async fn after_dead_nodes(&self, manager: Option<&Host>) -> anyhow::Result<Vec<String>> {
         let Some(manager) = manager.filter(|_| !self.forget.is_empty()) else { return Ok(Vec::new()) };
-        let volumes: Vec<VolumeRow> = serde_json::from_value(manager.get("/skep/volumes").await?)?;
-        let sites: BTreeMap<String, Vec<String>> = serde_json::from_value(manager.get("/skep/sites").await?)?;
+        let volumes: Vec<VolumeRow> = serde_json::from_value(manager.get_json("/skep/volumes").await?)?;
+        let sites: BTreeMap<String, Vec<String>> = serde_json::from_value(manager.get_json("/skep/sites").await?)?;
         let mut steps = Vec::new();
-        for node in manager.list("/nodes").await?.iter().filter(|node| self.forgets(node)) {
-            let hostname = text(&node["Description"]["Hostname"]);
-            let of_volumes = dead_node::volume_steps(&volumes, text(&node["ID"]));
+        for node in manager.list::<Node>("/nodes").await?.iter().filter(|node| self.forgets(node)) {
+            let hostname = node.description.hostname.as_str();
+            let of_volumes = dead_node::volume_steps(&volumes, &node.id);
             let of_node = of_volumes.into_iter().chain(dead_node::dns_step(sites.values().flatten(), hostname));
             steps.extend(of_node.map(|step| format!("{hostname}: {step}")));
         }
@@ -232,30 +231,29 @@ impl Setup {
 
     /// The plan has named their volumes. Those keep their records, so that no task starts empty.
     async fn forget_nodes(&self, manager: &Host) -> anyhow::Result<()> {
-        for node in manager.list("/nodes").await?.iter().filter(|node| self.forgets(node)) {
-            let path = format!("/nodes/{}", text(&node["ID"]));
+        for node in manager.list::<Node>("/nodes").await?.iter().filter(|node| self.forgets(node)) {
+            let path = format!("/nodes/{}", node.id);
             manager.update(&path, |spec| spec["Role"] = "worker".into()).await?;
             let removal = Request::Call { method: "DELETE".into(), path: format!("{path}?force=1"), body: Value::Null };
             let removed = retry(Duration::from_secs(15), async || manager.tell(removal.clone()).await).await;
-            removed.with_context(|| {
-                format!("`docker --context {} node rm {}` is refused", self.fleet.name, text(&node["ID"]))
-            })?;
+            removed
+                .with_context(|| format!("`docker --context {} node rm {}` is refused", self.fleet.name, node.id))?;
         }
         Ok(())
     }
 
     /// Returns the swarm's nodes, without those that are to be forgotten.
-    async fn nodes(&self, hosts: &[Host]) -> anyhow::Result<Vec<Value>> {
+    async fn nodes(&self, hosts: &[Host]) -> anyhow::Result<Vec<Node>> {
         let managers = hosts.iter().filter(|host| is_manager(host));
-        let lists = each(managers, async |manager| manager.list("/nodes").await).await?;
+        let lists = each(managers, async |manager| manager.list::<Node>("/nodes").await).await?;
         let mut nodes = lists.into_iter().max_by_key(|nodes| newest_change(nodes)).unwrap_or_default();
         for name in &self.forget {
-            let is_up = |node: &Value| {
-                is_named(node, name)
+            let is_up = |node: &Node| {
+                node.is_named(name)
                     && !self.forgets(node)
                     && hosts
                         .iter()
-                        .all(|host| host.facts.member.as_ref().is_none_or(|member| node["ID"] != member.node_id))
+                        .all(|host| host.facts.member.as_ref().is_none_or(|member| node.id != member.node_id))
             };
             ensure!(!nodes.iter().any(is_up), "the node {name} is not down, so it is not forgotten");
         }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueHint};
-use skep_provision::json::text;
+use skep_provision::docker::Node;
 use skep_provision::protocol::Request;
 use skep_provision::takeover::{HostPlan, Plan, Record, Stage};
 
@@ -253,17 +253,14 @@ impl Takeover {
         );
         let mut destinations = vec![own.clone()];
         let Some(member) = manager.member().await? else { return Ok(destinations) };
-        let nodes = manager.list("/nodes").await?;
+        let nodes: Vec<Node> = manager.list("/nodes").await?;
         for name in self.leave_out.iter().chain(self.hosts.iter().map(|(name, _)| name)) {
-            ensure!(
-                nodes.iter().any(|node| node["ID"] == *name || node["Description"]["Hostname"] == *name),
-                "the swarm has no node {name}"
-            );
+            ensure!(nodes.iter().any(|node| node.is_named(name)), "the swarm has no node {name}");
         }
-        for node in nodes.iter().filter(|node| node["ID"] != member.node_id) {
-            let names @ [hostname, _] = [text(&node["Description"]["Hostname"]), text(&node["ID"])];
+        for node in nodes.iter().filter(|node| node.id != member.node_id) {
+            let names @ [hostname, _] = [node.description.hostname.as_str(), node.id.as_str()];
             let is_left_out = self.leave_out.iter().any(|name| names.contains(&name.as_str()));
-            if node["Status"]["State"] != "ready" {
+            if !node.is_ready() {
                 ensure!(
                     is_left_out,
                     "the node {hostname} is down, and may have data: start it, or add --leave-out {hostname}. If it \
@@ -271,14 +268,14 @@ impl Takeover {
                 );
                 continue;
             }
-            let has_twin = nodes.iter().any(|other| other != node && other["Description"]["Hostname"] == hostname);
+            let has_twin = nodes.iter().any(|other| other.id != node.id && other.description.hostname == hostname);
             ensure!(
                 !is_left_out || has_twin,
                 "the node {hostname} is up, so its tasks would run twice: it cannot be left out"
             );
-            let of_manager = text(&node["ManagerStatus"]["Addr"]).rsplit_once(':').map(|(address, _)| address);
+            let of_manager = node.manager_status.addr.rsplit_once(':').map(|(address, _)| address);
             let port = own.rsplit_once(':').map(|(_, port)| format!(":{port}")).unwrap_or_default();
-            let guess = format!("{}@{}{port}", manager.facts.user, of_manager.unwrap_or(text(&node["Status"]["Addr"])));
+            let guess = format!("{}@{}{port}", manager.facts.user, of_manager.unwrap_or(&node.status.addr));
             destinations.push(self.named(names).unwrap_or(guess));
         }
         Ok(destinations)

@@ -1,9 +1,8 @@
 //! `skep setup --uninstall`: removes skep from servers, and leaves the data on their disks.
 
 use anyhow::ensure;
-use serde_json::Value;
+use skep_provision::docker::Node;
 use skep_provision::host::swarm_id;
-use skep_provision::json::text;
 use skep_provision::protocol::Request;
 use skep_provision::release::UNINSTALL;
 
@@ -53,15 +52,15 @@ pub(super) async fn run(flags: &FleetFlags, hosts: &[Host], manager: Option<&Hos
 }
 
 /// The rest of a swarm would lose a manager or a volume's home without a warning.
-fn check_is_whole(hosts: &[Host], nodes: &[Value]) -> anyhow::Result<()> {
+fn check_is_whole(hosts: &[Host], nodes: &[Node]) -> anyhow::Result<()> {
     let is_named =
-        |node: &Value| hosts.iter().filter_map(|host| host.facts.member.as_ref()).any(|it| node["ID"] == it.node_id);
-    let others = nodes.iter().filter(|node| node["Status"]["State"] == "ready" && !is_named(node));
+        |node: &Node| hosts.iter().filter_map(|host| host.facts.member.as_ref()).any(|it| node.id == it.node_id);
+    let others = nodes.iter().filter(|node| node.is_ready() && !is_named(node));
     refuse(&Vec::from_iter(others.map(|node| {
         format!(
             "the swarm also has {}: name it too. To take only some hosts out, run `skep node drain` for each, and \
              `docker swarm leave` there first",
-            text(&node["Description"]["Hostname"])
+            node.description.hostname
         )
     })))
 }

@@ -170,7 +170,7 @@ impl Mirrors {
 pub(super) fn place_volumes(host: &HostPlan) -> anyhow::Result<()> {
     let skep = Engine::of_host()?;
     for volume in &host.volumes {
-        skep.call("POST", "/volumes/create", &volume.request)
+        skep.call("POST", "/volumes/create", volume.request.json())
             .with_context(|| format!("cannot create the volume {}", volume.name))?;
         let copy = path(&Place::Arriving(volume.name.clone()))?;
         // A rename replaces only an empty folder.

@@ -11,7 +11,8 @@ use std::process::{Command, ExitCode, Stdio};
 use anyhow::{Context, bail};
 use nix::mount::{MsFlags, mount};
 use serde_json::{Value, json};
-use skep_provision::json::{name, remove};
+use skep_provision::docker::{Container, Whole};
+use skep_provision::json::remove;
 use skep_provision::raft_files::Vault;
 use skep_provision::takeover::Objects;
 
@@ -21,7 +22,12 @@ use super::objects;
 /// Any address will do in a namespace that leads nowhere.
 const ADDRESS: &str = "198.18.0.1";
 
-pub(super) fn run(init: Value, objects: &Objects, containers: &[Value], vault: &Vault) -> anyhow::Result<Vec<String>> {
+pub(super) fn run(
+    init: Value,
+    objects: &Objects,
+    containers: &[Whole<Container>],
+    vault: &Vault,
+) -> anyhow::Result<Vec<String>> {
     let mut unshare = Command::new("unshare");
     unshare
         .args(["--mount", "--net", "--pid", "--mount-proc", "--kill-child"])
@@ -46,7 +52,7 @@ fn ask(
     skep: &Engine,
     mut init: Value,
     objects: &Objects,
-    containers: &[Value],
+    containers: &[Whole<Container>],
     vault: &Vault,
 ) -> anyhow::Result<Vec<String>> {
     (init["ListenAddr"], init["AdvertiseAddr"], init["Availability"]) =
@@ -56,7 +62,7 @@ fn ask(
     stand_ins.secrets.extend(vault.secrets.keys().map(|id| (id.clone(), b"-".to_vec())));
     let mut refusals = objects::create(skep, objects, BTreeMap::new(), &stand_ins)?;
     for container in containers {
-        let mut settings = container["HostConfig"].clone();
+        let mut settings = container.host_config.json().clone();
         // These name things of the container's own host.
         for key in [
             "NetworkMode",
@@ -75,7 +81,7 @@ fn ask(
         }
         let created =
             skep.call("POST", "/containers/create", &json!({ "Image": "skep/whoami", "HostConfig": settings }));
-        refusals.extend(created.err().map(|error| format!("container {}: {error:#}", name(container))));
+        refusals.extend(created.err().map(|error| format!("container {}: {error:#}", container.name())));
     }
     Ok(refusals)
 }

@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use http_body_util::{BodyExt, Full};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skep_client::Client;
 use skep_os::file::{Durability, write_private};
-use skep_provision::json::{items, remove, text};
+use skep_provision::docker::{Info, ListedContainer, parse, parse_list};
+use skep_provision::json::remove;
 use tokio::runtime::Runtime;
 
 use crate::options::{OptionFlags, Options};
@@ -56,6 +58,14 @@ impl Engine {
         self.call("GET", path, &Value::Null)
     }
 
+    pub(super) fn inspect<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        Ok(parse(path, &self.get(path)?)?)
+    }
+
+    pub(super) fn list<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
+        Ok(parse_list(path, &self.get(path)?)?)
+    }
+
     pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Value> {
         self.send(hyper::Request::builder().method(method).uri(path), body)
     }
@@ -65,13 +75,19 @@ impl Engine {
             Full::from(if body.is_null() { String::new() } else { body.to_string() }).map_err(|never| match never {});
         let request =
             head.header("host", "skep").header("content-type", "application/json").body(body.boxed_unsync())?;
+        // Other answers may be empty, plain text or a stream. An unreadable list must not pass for an empty one.
+        let path = request.uri().path().to_owned();
+        let must_be_json = request.method() == hyper::Method::GET && path != "/_ping";
         self.runtime.block_on(async {
             match tokio::time::timeout(CALL_LIMIT, self.client.send(request))
                 .await
                 .context("the daemon did not answer")?
             {
                 Err(skep_client::Error::Refused { status: hyper::StatusCode::NOT_MODIFIED, .. }) => Ok(Value::Null),
-                response => Ok(serde_json::from_slice(&response?.collect().await?.to_bytes()).unwrap_or_default()),
+                response => match serde_json::from_slice(&response?.collect().await?.to_bytes()) {
+                    Err(_) if !must_be_json => Ok(Value::Null),
+                    answer => answer.with_context(|| format!("cannot parse the answer from {path}")),
+                },
             }
         })
     }
@@ -132,12 +148,15 @@ pub(super) fn separate_configuration() -> anyhow::Result<()> {
 
 pub(super) fn stop_docker() -> anyhow::Result<()> {
     // With live-restore, containers outlive dockerd.
-    if dockerd_runs() && Engine::of_host()?.get("/info").is_ok_and(|info| info["LiveRestoreEnabled"] == true) {
-        let running = Engine::of_host()?.get("/containers/json")?;
-        let stop = |container: &Value| {
-            Engine::of_host()?.call("POST", &format!("/containers/{}/stop", text(&container["Id"])), &Value::Null)
+    if dockerd_runs()
+        && let Ok(info) = Engine::of_host()?.get("/info")
+        && parse::<Info>("/info", &info)?.live_restore_enabled
+    {
+        let running: Vec<ListedContainer> = Engine::of_host()?.list("/containers/json")?;
+        let stop = |container: &ListedContainer| {
+            Engine::of_host()?.call("POST", &format!("/containers/{}/stop", container.id), &Value::Null)
         };
-        std::thread::scope(|scope| items(&running).iter().for_each(|container| drop(scope.spawn(|| stop(container)))));
+        std::thread::scope(|scope| running.iter().for_each(|container| drop(scope.spawn(|| stop(container)))));
     }
     shell("systemctl disable --now docker.socket || true; systemctl disable --now docker.service; sync -f /etc")?;
     ensure!(!dockerd_runs(), "dockerd still runs, outside docker.service: stop it");

@@ -6,15 +6,11 @@ use std::collections::BTreeMap;
 use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
-use skep_provision::json::{items, name, text};
+use skep_provision::docker::{Identity, Network, Scope, parse};
 use skep_provision::raft_files::Vault;
-use skep_provision::takeover::{HostPlan, Object, Objects};
+use skep_provision::takeover::{Creation, HostPlan, Object, Objects};
 
 use super::engines::{self, Engine};
-
-fn id_of(object: &Value) -> String {
-    text(object.get("ID").unwrap_or(&object["Id"])).to_owned()
-}
 
 /// Returns a sentence for each object that was refused. `ids` has skep's id for each of Docker's.
 pub(super) fn create(
@@ -25,22 +21,17 @@ pub(super) fn create(
 ) -> anyhow::Result<Vec<String>> {
     remove_other_ingress(skep, objects)?;
     let mut refusals = Vec::new();
-    for (kind, wanted) in [
-        ("network", &objects.networks),
-        ("secret", &objects.secrets),
-        ("config", &objects.configs),
-        ("service", &objects.services),
-    ] {
-        let present = skep.get(&format!("/{kind}s"))?;
-        for object in wanted {
-            let own = name(&object.request);
-            let id = match items(&present).iter().find(|found| name(found) == own) {
-                Some(found) if found["Scope"] == "local" => Ok(own.to_owned()),
-                Some(found) => Ok(id_of(found)),
+    for (kind, wanted) in objects.by_kind() {
+        let present: Vec<Identity> = skep.list(&format!("/{kind}s"))?;
+        for object in &wanted {
+            let own = object.name;
+            let id = match present.iter().find(|found| found.name() == own) {
+                Some(found) if found.scope == Scope::Local => Ok(own.to_owned()),
+                Some(found) => Ok(found.id.clone()),
                 None => create_one(skep, kind, object, &ids, vault),
             };
             match id {
-                Ok(id) => _ = ids.insert(object.id.clone(), id),
+                Ok(id) => _ = ids.insert(object.id.to_owned(), id),
                 Err(error) => refusals.push(format!("{kind} {own}: {error:#}")),
             }
         }
@@ -51,7 +42,7 @@ pub(super) fn create(
 fn create_one(
     skep: &Engine,
     kind: &str,
-    object: &Object,
+    object: &Creation<'_>,
     ids: &BTreeMap<String, String>,
     vault: &Vault,
 ) -> anyhow::Result<String> {
@@ -60,30 +51,26 @@ fn create_one(
     if kind == "secret" {
         let value = vault
             .secrets
-            .get(&object.id)
+            .get(object.id)
             .context("the manager's files do not have its value; those of a FIPS swarm cannot be read")?;
         request["Data"] = BASE64_STANDARD.encode(value).into();
     }
-    let mut head = hyper::Request::post(format!("/{kind}s/create"));
-    if let Some(login) = vault.logins.get(&object.id).filter(|login| !login.is_empty()) {
+    let path = format!("/{kind}s/create");
+    let mut head = hyper::Request::post(&path);
+    if let Some(login) = vault.logins.get(object.id).filter(|login| !login.is_empty()) {
         head = head.header("x-registry-auth", login.as_slice());
     }
-    Ok(id_of(&skep.send(head, &request)?))
+    Ok(parse::<Identity>(&path, &skep.send(head, &request)?)?.id)
 }
 
 fn remove_other_ingress(skep: &Engine, objects: &Objects) -> anyhow::Result<()> {
-    let Some(Object { request: wanted, .. }) =
-        objects.networks.iter().find(|network| network.request["Ingress"] == true)
-    else {
+    let Some(Object { request: wanted, .. }) = objects.networks.iter().find(|network| network.request.ingress) else {
         return Ok(());
     };
-    for present in items(&skep.get("/networks")?).iter().filter(|network| network["Ingress"] == true) {
-        let has_options =
-            wanted["Options"].as_object().into_iter().flatten().all(|(key, value)| present["Options"][key] == *value);
-        if !has_options
-            || ["/Name", "/IPAM/Config/0/Subnet"].iter().any(|field| present.pointer(field) != wanted.pointer(field))
-        {
-            skep.call("DELETE", &format!("/networks/{}", id_of(present)), &Value::Null)?;
+    for present in skep.list::<Network>("/networks")?.iter().filter(|network| network.ingress) {
+        let has_options = wanted.options.iter().all(|(key, value)| present.options.get(key) == Some(value));
+        if !has_options || present.name != wanted.name || present.first_subnet() != wanted.first_subnet() {
+            skep.call("DELETE", &format!("/networks/{}", present.id), &Value::Null)?;
         }
     }
     Ok(())

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde_json::Value;
+use skep_provision::docker::{Info, ListedContainer, VolumeList, Whole};
 use skep_provision::host::quoted;
-use skep_provision::json::{items, name, text};
 use skep_provision::raft_files::Vault;
 use skep_provision::takeover::HostSurvey;
 
@@ -31,31 +31,31 @@ fn is_not_found(error: &anyhow::Error) -> bool {
 pub(super) fn of_host(with_sizes: bool) -> anyhow::Result<HostSurvey> {
     let docker = Engine::of_host()?;
     let mut containers = Vec::new();
-    for listed in items(&docker.get("/containers/json?all=1")?) {
-        match docker.get(&format!("/containers/{}/json", text(&listed["Id"]))) {
+    for listed in docker.list::<ListedContainer>("/containers/json?all=1")? {
+        match docker.inspect(&format!("/containers/{}/json", listed.id)) {
             Err(error) if is_not_found(&error) => {}
             inspection => containers.push(inspection?),
         }
     }
-    let volumes = items(&docker.get("/volumes")?["Volumes"]).to_vec();
+    let volumes = docker.inspect::<VolumeList>("/volumes")?.volumes;
     let mut filled = BTreeMap::new();
-    for volume in volumes.iter().filter(|volume| volume["Driver"] == "local" && volume["Options"]["device"].is_null()) {
-        let folder = Path::new(text(&volume["Mountpoint"]));
+    for volume in volumes.iter().filter(|volume| volume.is_local()) {
+        let folder = Path::new(&volume.mountpoint);
         if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
-            filled.insert(name(volume).to_owned(), if with_sizes { bytes_on_disk(folder) } else { 0 });
+            filled.insert(volume.name.clone(), if with_sizes { bytes_on_disk(folder) } else { 0 });
         }
     }
     let root = data_root();
     let space = nix::sys::statvfs::statvfs(root.ancestors().find(|path| path.exists()).unwrap_or(&root))?;
     let copied = || bytes_on_disk(&root.join(super::copies::STAGING));
-    let info = docker.get("/info")?;
-    let proof = crate::adopt::prove(Path::new(text(&info["DockerRootDir"])))?;
+    let info: Whole<Info> = docker.inspect("/info")?;
+    let proof = crate::adopt::prove(Path::new(&info.docker_root_dir))?;
     Ok(HostSurvey {
         info,
         unreadable: proof.failures,
         containerd_root: proof.outer_store.map(|root| root.display().to_string()),
-        images: items(&docker.get("/images/json")?).to_vec(),
-        plugins: items(&docker.get("/plugins")?).to_vec(),
+        images: docker.list("/images/json")?,
+        plugins: docker.list("/plugins")?,
         free_bytes: if with_sizes { space.blocks_available() * space.fragment_size() + copied() } else { u64::MAX },
         skep_root: root.display().to_string(),
         containers,

@@ -105,9 +105,13 @@ fn the_address_of_visitors_is_tried_whichever_way_ssh_takes() {
 
 #[test]
 fn the_name_is_that_of_the_proxy_or_the_mirror_or_docker_hub() {
-    let mirror = |url: &str| json!({ "HttpsProxy": "", "RegistryConfig": { "Mirrors": [url] } });
-    assert_eq!(name_to_look_up(&json!({})), Some(DOCKER_HUB));
-    assert_eq!(name_to_look_up(&json!({ "HttpsProxy": "http://xxxxx:xxxxx@proxy.test:3128" })), Some("proxy.test"));
+    let info = |json| crate::docker::parse::<Info>("/info", &json).unwrap();
+    let mirror = |url: &str| info(json!({ "HttpsProxy": "", "RegistryConfig": { "Mirrors": [url] } }));
+    assert_eq!(name_to_look_up(&info(json!({}))), Some(DOCKER_HUB));
+    assert_eq!(
+        name_to_look_up(&info(json!({ "HttpsProxy": "http://xxxxx:xxxxx@proxy.test:3128" }))),
+        Some("proxy.test")
+    );
     assert_eq!(name_to_look_up(&mirror("https://mirror.test/")), Some("mirror.test"));
     assert_eq!(name_to_look_up(&mirror("http://10.0.0.9:5000")), None);
     assert_eq!(name_to_look_up(&mirror("http://[fd00::9]:5000")), None);

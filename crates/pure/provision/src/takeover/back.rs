@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
 use skep_model::path::clean;
 use skep_model::services::extras::volumes::SLOT_SUFFIX;
 
 use super::types::{HostPlan, Place, Plan, Record, Stage, Transfer};
-use crate::json::{items, name, text};
+use crate::docker::{ListedContainer, MountKind, MountPoint, Service, ServiceSpec};
 
 /// Returns each volume from where skep has it now to where Docker had it. `held` has the volumes on each host's disk.
 /// `homes` has their homes, and is `None` if no manager answers.
@@ -96,31 +95,33 @@ pub fn late_transfers(
 }
 
 /// Returns the names of the services that were changed, added or removed in skep.
-pub fn changed_services(record: &Record, services: &[Value]) -> BTreeSet<String> {
-    let changed = services.iter().filter(|service| record.specs.get(name(service)) != Some(&service["Spec"])).map(name);
+pub fn changed_services(record: &Record, services: &[Service]) -> BTreeSet<String> {
+    let changed = services.iter().filter(|service| record.specs.get(&service.spec.name) != Some(service.spec.json()));
     let removed =
-        record.specs.keys().map(String::as_str).filter(|old| services.iter().all(|service| name(service) != *old));
-    changed.chain(removed).map(str::to_owned).collect()
+        record.specs.keys().map(String::as_str).filter(|old| services.iter().all(|service| service.spec.name != *old));
+    changed.map(|service| service.spec.name.as_str()).chain(removed).map(str::to_owned).collect()
 }
 
 /// Returns the source of each writable mount of a service, by its target.
-pub(super) fn written_by(spec: &Value) -> BTreeMap<String, String> {
-    let mounts = items(&spec["TaskTemplate"]["ContainerSpec"]["Mounts"]).iter();
-    let written = mounts.filter(|mount| mount["ReadOnly"] != true && !text(&mount["Source"]).is_empty());
-    written.map(|mount| (clean(text(&mount["Target"])), text(&mount["Source"]).to_owned())).collect()
+pub(super) fn written_by(spec: &ServiceSpec) -> BTreeMap<String, String> {
+    let written = spec.mounts().iter().filter(|mount| mount.is_written());
+    written.map(|mount| (clean(&mount.target), mount.source.clone())).collect()
 }
 
-pub(super) fn written_by_container(container: &Value) -> BTreeMap<String, String> {
-    let source = |mount: &Value| text(&mount[if mount["Type"] == "volume" { "Name" } else { "Source" }]).to_owned();
-    let written = items(&container["Mounts"]).iter().filter(|mount| mount["RW"] == true && !source(mount).is_empty());
-    written.map(|mount| (clean(text(&mount["Destination"])), source(mount))).collect()
+pub(super) fn written_by_container(mounts: &[MountPoint]) -> BTreeMap<String, String> {
+    let source =
+        |mount: &MountPoint| if mount.kind == MountKind::Volume { mount.name.clone() } else { mount.source.clone() };
+    let written = mounts.iter().filter(|mount| mount.is_writable && !source(mount).is_empty());
+    written.map(|mount| (clean(&mount.destination), source(mount))).collect()
 }
 
 /// Like [`stranded_data`], for the list of a host's containers. One may have been made again under its name.
-pub fn stranded_in_containers(host: &HostPlan, containers: &[Value], left: &[String]) -> Vec<String> {
+pub fn stranded_in_containers(host: &HostPlan, containers: &[ListedContainer], left: &[String]) -> Vec<String> {
     let refusals = containers.iter().filter_map(|container| {
-        let name = text(&container["Names"][0]).trim_start_matches('/');
-        Some(moved_paths(name, host.written.get(name)?, written_by_container(container), |new| left.contains(new)))
+        let name = container.name();
+        Some(moved_paths(name, host.written.get(name)?, written_by_container(&container.mounts), |new| {
+            left.contains(new)
+        }))
     });
     refusals.flatten().collect()
 }
@@ -143,14 +144,14 @@ fn moved_paths(
 }
 
 /// Returns a refusal for each path whose newer data is in a place that does not return, unless that is in `left`.
-pub fn stranded_data(plan: &Plan, services: &[Value], left: &[String]) -> Vec<String> {
+pub fn stranded_data(plan: &Plan, services: &[Service], left: &[String]) -> Vec<String> {
     let successors =
         BTreeSet::from_iter(plan.hosts.iter().flat_map(|host| &host.volumes).flat_map(|volume| &volume.successor));
     let mut refusals = Vec::new();
     for service in services {
-        let Some(before) = plan.written.get(name(service)) else { continue };
+        let Some(before) = plan.written.get(&service.spec.name) else { continue };
         let is_settled = |new: &String| successors.contains(new) || left.contains(new);
-        refusals.extend(moved_paths(name(service), before, written_by(&service["Spec"]), is_settled));
+        refusals.extend(moved_paths(&service.spec.name, before, written_by(&service.spec), is_settled));
     }
     refusals
 }

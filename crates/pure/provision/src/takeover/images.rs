@@ -1,20 +1,19 @@
 //! Chooses the images that `skep takeover` copies when it migrates hosts from Docker to skep. It refuses the migration
 //! if a container would be left without its image.
 
-use serde_json::{Value, json};
 use skep_model::containers::reference::Reference;
 
 use super::types::{HostPlan, HostSurvey, Survey};
-use super::volumes;
+use crate::docker::{Container, Service, Whole};
 use crate::host::Remarks;
-use crate::json::{items, name, text};
 
-fn names_in<'a>(image: &'a Value, key: &str) -> Vec<&'a str> {
-    items(&image[key]).iter().map(text).filter(|name| !name.starts_with("<none>")).collect()
+/// Leaves out the placeholders that Docker lists for an image without a tag or a digest.
+fn real_names(names: &[String]) -> Vec<&str> {
+    names.iter().map(String::as_str).filter(|name| !name.starts_with("<none>")).collect()
 }
 
-fn image_of(service: &Value) -> &str {
-    text(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
+fn image_of(service: &Service) -> &str {
+    &service.spec.container().image
 }
 
 /// Whether a service with the image `wanted` runs the image that has this name.
@@ -38,29 +37,29 @@ fn repository(name: &str) -> Option<String> {
 }
 
 fn has_containerds_store(host: &HostSurvey) -> bool {
-    items(&host.info["DriverStatus"]).contains(&json!(["driver-type", "io.containerd.snapshotter.v1"]))
+    host.info.driver_status.iter().any(|pair| *pair == ["driver-type", "io.containerd.snapshotter.v1"])
 }
 
 /// Takes the images in use, and those with a tag that no registry is known to have. The other tags are listed.
 pub(super) fn choose(survey: &Survey, host: &HostSurvey, own: &mut HostPlan, remarks: &mut Remarks) {
     let users = Vec::from_iter(
-        host.containers.iter().filter(|container| volumes::runs(container) || volumes::service_of(container).is_none()),
+        host.containers.iter().filter(|container| container.state.running || container.service_id().is_none()),
     );
     let is_named = |name: &&str| survey.services.iter().any(|service| means(image_of(service), name));
     let mut staying = Vec::new();
     for image in &host.images {
-        let (tags, mut digests) = (names_in(image, "RepoTags"), names_in(image, "RepoDigests"));
+        let (tags, mut digests) = (real_names(&image.repo_tags), real_names(&image.repo_digests));
         // containerd's store gives local builds a digest too. Only the digests that services name are kept, or skep
         // would take a local build for a registry's image.
         if has_containerds_store(host) && !tags.is_empty() {
             digests.retain(is_named);
         }
         let is_only_here = |tag: &&str| digests.iter().all(|digest| repository(digest) != repository(tag));
-        let is_used = users.iter().any(|container| container["Image"] == image["Id"]);
+        let is_used = users.iter().any(|container| container.image == image.id);
         if is_used || tags.iter().any(is_only_here) || tags.iter().chain(&digests).any(is_named) {
-            own.bytes += image["Size"].as_u64().unwrap_or(0);
+            own.bytes += u64::try_from(image.size).unwrap_or(0);
             let names = tags.into_iter().chain(digests).map(str::to_owned);
-            own.images.insert(text(&image["Id"]).to_owned(), names.collect());
+            own.images.insert(image.id.clone(), names.collect());
         } else {
             staying.extend(tags);
         }
@@ -83,8 +82,8 @@ pub(super) fn refuse_lost(survey: &Survey, host: &HostSurvey, own: &HostPlan, re
     }
     for service in &survey.services {
         let is_its_task =
-            |container: &&Value| volumes::runs(container) && volumes::service_of(container) == service["ID"].as_str();
-        let mut images = host.containers.iter().filter(is_its_task).map(|container| text(&container["Image"]));
+            |container: &&Whole<Container>| container.state.running && container.service_id() == Some(&service.id);
+        let mut images = host.containers.iter().filter(is_its_task).map(|container| container.image.as_str());
         let Some(running) = images.find(|id| !id.is_empty()) else { continue };
         // The new task looks for the image by the service's name for it, whatever the old one runs.
         let wanted = image_of(service);
@@ -96,7 +95,7 @@ pub(super) fn refuse_lost(survey: &Survey, host: &HostSurvey, own: &HostPlan, re
         remarks.refusals.push(format!(
             "service {} on {hostname}: Docker no longer has the image {wanted}, so no new task could start. Run \
              `docker pull {wanted}`{tag} there, or update the service",
-            name(service)
+            service.spec.name
         ));
     }
 }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use skep_model::data::volume::mounts::SCOPE_LABEL;
 
 use super::types::{HostPlan, Plan, Record, Stage};
+use crate::docker::{Service, ServiceStatus};
 use crate::host::Facts;
-use crate::json::{items, name, push, text};
 
 impl Plan {
     /// Returns a host's position. Cloned servers can have the same name, so its address counts first.
@@ -22,12 +22,11 @@ impl Plan {
 
 impl HostPlan {
     /// Returns a sentence for each service that had tasks on this host, and lacks some now.
-    pub fn lacking_services(&self, services_with_status: &[Value]) -> Vec<String> {
-        let lack = |service: &Value| {
-            let count = |field: &str| service["ServiceStatus"][field].as_u64().unwrap_or(0);
-            let (running, desired) = (count("RunningTasks"), count("DesiredTasks"));
-            let had_tasks = self.tasks.get(name(service)).is_some_and(|tasks| *tasks > 0);
-            (had_tasks && running < desired).then(|| format!("{} runs {running} of {desired} tasks", name(service)))
+    pub fn lacking_services(&self, services_with_status: &[Service]) -> Vec<String> {
+        let lack = |service: &Service| {
+            let ServiceStatus { running_tasks: running, desired_tasks: desired } = service.service_status;
+            let had_tasks = self.tasks.get(&service.spec.name).is_some_and(|tasks| *tasks > 0);
+            (had_tasks && running < desired).then(|| format!("{} runs {running} of {desired} tasks", service.spec.name))
         };
         services_with_status.iter().filter_map(lack).collect()
     }
@@ -85,10 +84,9 @@ impl Record {
         }
 
         let has_data_there = |source: &str| {
-            let mut own = lost
-                .volumes
-                .iter()
-                .filter(|volume| volume.source.is_some() && volume.request["Labels"]["skep.volume.scope"] != "node");
+            let mut own = lost.volumes.iter().filter(|volume| {
+                volume.source.is_some() && volume.request.labels.get(SCOPE_LABEL).is_none_or(|scope| scope != "node")
+            });
             own.any(|volume| {
                 source.split_once("{{").map_or(volume.name == source, |(start, _)| volume.name.starts_with(start))
             })
@@ -102,14 +100,12 @@ impl Record {
         for service in
             plan.objects.services.iter_mut().chain(&mut plan.specs_for_return).map(|service| &mut service.request)
         {
-            let mounts = items(&service["TaskTemplate"]["ContainerSpec"]["Mounts"]);
-            if service["Mode"]["Global"].is_null() && mounts.iter().any(|mount| has_data_there(text(&mount["Source"])))
-            {
-                push(&mut service["TaskTemplate"]["Placement"]["Constraints"], constraint.as_str().into());
-                plan.running.remove(name(service));
+            if service.mode.global.is_none() && service.mounts().iter().any(|mount| has_data_there(&mount.source)) {
+                service.add_constraint(&constraint).map_err(|error| error.to_string())?;
+                plan.running.remove(&service.name);
                 sentences.insert(format!(
                     "The service {} has its data there. The constraint '{constraint}' keeps it from starting empty.",
-                    name(service)
+                    service.name
                 ));
             }
         }

@@ -1,25 +1,29 @@
 //! The data types of `skep takeover`, which migrates a Docker Swarm to skep: the description of the Docker Swarm
 //! (`Survey`), the migration's plan, and the record of its progress.
 //!
-//! A `Value` here is a JSON object of Docker's API.
+//! The plan and the record are stored on the hosts. A `Whole` in them is stored as the JSON of Docker's API.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::docker::{
+    Container, Image, Info, InitRequest, Network, Node, NodeSpec, Plugin, Role, Secret, SecretSpec, Service,
+    ServiceSpec, Swarm, Task, Volume, VolumeRequest, Whole,
+};
 use crate::host::Remarks;
 
 #[derive(Clone, Default)]
 pub struct Survey {
     /// Null for a host outside a swarm.
-    pub swarm: Value,
-    pub nodes: Vec<Value>,
-    pub services: Vec<Value>,
-    pub tasks: Vec<Value>,
-    pub networks: Vec<Value>,
-    pub secrets: Vec<Value>,
-    pub configs: Vec<Value>,
+    pub swarm: Whole<Swarm>,
+    pub nodes: Vec<Node>,
+    pub services: Vec<Service>,
+    pub tasks: Vec<Task>,
+    pub networks: Vec<Whole<Network>>,
+    pub secrets: Vec<Secret>,
+    pub configs: Vec<Secret>,
     /// The first is the manager that the user has named.
     pub hosts: Vec<HostSurvey>,
 }
@@ -29,12 +33,12 @@ pub struct Survey {
 pub struct HostSurvey {
     pub destination: String,
     pub address: String,
-    pub info: Value,
+    pub info: Whole<Info>,
     /// Inspections, also of tasks.
-    pub containers: Vec<Value>,
-    pub volumes: Vec<Value>,
-    pub images: Vec<Value>,
-    pub plugins: Vec<Value>,
+    pub containers: Vec<Whole<Container>>,
+    pub volumes: Vec<Whole<Volume>>,
+    pub images: Vec<Whole<Image>>,
+    pub plugins: Vec<Whole<Plugin>>,
     /// The plain containers whose image or files are not whole in dockerd's data root, each with the reason.
     pub unreadable: BTreeMap<String, String>,
     /// See [`HostPlan::containerd_root`].
@@ -50,7 +54,7 @@ pub struct HostSurvey {
 #[serde(default)]
 pub struct Plan {
     /// The body of `POST /swarm/init`, without addresses.
-    pub init: Value,
+    pub init: Whole<InitRequest>,
     pub is_locked: bool,
     pub hosts: Vec<HostPlan>,
     /// Names of the hosts that were lost on the way.
@@ -59,7 +63,7 @@ pub struct Plan {
     /// The number of running tasks, by the service's name.
     pub running: BTreeMap<String, usize>,
     /// The specs with which dockerd starts the replicated services again, each where its data is.
-    pub specs_for_return: Vec<Object>,
+    pub specs_for_return: Vec<Object<Whole<ServiceSpec>>>,
     /// Ids of the services that mount another's volume. They start later, so that they make no second copy of it.
     pub guests: BTreeSet<String>,
     /// The volume or folder that Docker has at each writable path, by service. Those of Compose have a stack's names.
@@ -75,7 +79,7 @@ pub struct HostPlan {
     pub address: String,
     /// Empty outside a swarm.
     pub node_id: String,
-    pub node_spec: Value,
+    pub node_spec: Whole<NodeSpec>,
     pub docker_root: String,
     /// The folder of containerd's store, if dockerd has its images there and it is outside `docker_root`.
     pub containerd_root: Option<String>,
@@ -99,7 +103,7 @@ pub struct VolumePlan {
     pub name: String,
     /// The volume of dockerd whose files it gets. `None` if they are on a device or a server.
     pub source: Option<String>,
-    pub request: Value,
+    pub request: Whole<VolumeRequest>,
     /// Other hosts on which Docker may start its task after a return, since it cannot pin one slot.
     pub also_returns_to: BTreeSet<usize>,
     /// For an anonymous volume of Compose: the name that it has after a deploy of its project.
@@ -109,18 +113,43 @@ pub struct VolumePlan {
 /// A swarm's object: its id in Docker, and the request that creates it. That still has Docker's ids of other objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Object {
+pub struct Object<R> {
     pub id: String,
-    pub request: Value,
+    pub request: R,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Objects {
-    pub networks: Vec<Object>,
-    pub secrets: Vec<Object>,
-    pub configs: Vec<Object>,
-    pub services: Vec<Object>,
+    pub networks: Vec<Object<Whole<Network>>>,
+    pub secrets: Vec<Object<Whole<SecretSpec>>>,
+    pub configs: Vec<Object<Whole<SecretSpec>>>,
+    pub services: Vec<Object<Whole<ServiceSpec>>>,
+}
+
+/// An [`Object`] of any kind, with its name.
+pub struct Creation<'a> {
+    pub id: &'a str,
+    pub name: &'a str,
+    pub request: &'a Value,
+}
+
+impl Objects {
+    /// Returns the word for each kind with its objects, in the order in which they are created.
+    pub fn by_kind(&self) -> [(&'static str, Vec<Creation<'_>>); 4] {
+        fn creations<T>(objects: &[Object<Whole<T>>], name: fn(&T) -> &str) -> Vec<Creation<'_>> {
+            objects
+                .iter()
+                .map(|Object { id, request }| Creation { id, name: name(request), request: request.json() })
+                .collect()
+        }
+        [
+            ("network", creations(&self.networks, |network| &network.name)),
+            ("secret", creations(&self.secrets, |secret| &secret.name)),
+            ("config", creations(&self.configs, |config| &config.name)),
+            ("service", creations(&self.services, |service| &service.name)),
+        ]
+    }
 }
 
 /// A folder with a volume's files on a host.
@@ -195,7 +224,7 @@ impl Stage {
 
 impl HostPlan {
     pub fn is_manager(&self) -> bool {
-        self.node_spec["Role"] != "worker"
+        self.node_spec.role != Role::Worker
     }
 
     pub fn in_docker(&self, volume: &str) -> Place {

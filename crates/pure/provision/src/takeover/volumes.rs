@@ -6,38 +6,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::json;
+use skep_model::data::volume::mounts::SCOPE_LABEL;
 
 use super::types::{Plan, Survey, VolumePlan};
-use crate::json::{items, name};
-
-pub(super) fn service_of(container: &Value) -> Option<&str> {
-    container["Config"]["Labels"]["com.docker.swarm.service.id"].as_str()
-}
-
-pub(super) fn runs(container: &Value) -> bool {
-    container["State"]["Running"] == true
-}
-
-pub(super) fn mounted(container: &Value) -> impl Iterator<Item = &Value> {
-    items(&container["Mounts"]).iter().filter(|mount| mount["Type"] == "volume")
-}
+use crate::docker::{Container, ParseError, Volume, Whole};
 
 /// The running containers, each with the position of its host.
-pub(super) fn running(survey: &Survey) -> impl Iterator<Item = (usize, &Value)> {
+pub(super) fn running(survey: &Survey) -> impl Iterator<Item = (usize, &Whole<Container>)> {
     let all = survey
         .hosts
         .iter()
         .enumerate()
         .flat_map(|(position, host)| host.containers.iter().map(move |container| (position, container)));
-    all.filter(|(_, container)| runs(container))
+    all.filter(|(_, container)| container.state.running)
 }
 
 /// Adds the volumes to the hosts' plans. Returns those of which several hosts use their own copy.
-pub(super) fn choose<'a>(survey: &'a Survey, plan: &mut Plan) -> BTreeSet<&'a str> {
-    let mut copies = BTreeMap::<&str, Vec<(usize, &Value)>>::new();
+pub(super) fn choose<'a>(survey: &'a Survey, plan: &mut Plan) -> Result<BTreeSet<&'a str>, ParseError> {
+    let mut copies = BTreeMap::<&str, Vec<(usize, &Whole<Volume>)>>::new();
     for (position, host) in survey.hosts.iter().enumerate() {
-        host.volumes.iter().for_each(|volume| copies.entry(name(volume)).or_default().push((position, volume)));
+        host.volumes.iter().for_each(|volume| copies.entry(&volume.name).or_default().push((position, volume)));
     }
     let mut per_host = BTreeSet::new();
     for (volume, copies) in copies {
@@ -47,7 +36,7 @@ pub(super) fn choose<'a>(survey: &'a Survey, plan: &mut Plan) -> BTreeSet<&'a st
         let (mut kept, mut outdated) = (Vec::new(), Vec::new());
         for (position, copy) in copies {
             let host = &mut plan.hosts[position];
-            let is_local = copy["Driver"] == "local" && copy["Options"]["device"].is_null();
+            let is_local = copy.is_local();
             let with_files = survey.hosts[position].filled.contains_key(volume).then(|| host.hostname.clone());
             if is_local && has_home && !users.contains(&position) {
                 outdated.extend(with_files);
@@ -56,17 +45,17 @@ pub(super) fn choose<'a>(survey: &'a Survey, plan: &mut Plan) -> BTreeSet<&'a st
             kept.extend(with_files);
             let mut request = json!({
                 "Name": volume,
-                "Driver": copy["Driver"],
-                "Labels": copy["Labels"],
-                "DriverOpts": copy["Options"],
+                "Driver": copy.driver,
+                "Labels": copy.labels,
+                "DriverOpts": copy.options,
             });
             if is_local && is_per_host {
-                request["Labels"]["skep.volume.scope"] = "node".into();
+                request["Labels"][SCOPE_LABEL] = "node".into();
             }
             host.volumes.push(VolumePlan {
                 name: volume.to_owned(),
                 source: is_local.then(|| volume.to_owned()),
-                request,
+                request: Whole::new(request)?,
                 ..VolumePlan::default()
             });
         }
@@ -85,18 +74,18 @@ pub(super) fn choose<'a>(survey: &'a Survey, plan: &mut Plan) -> BTreeSet<&'a st
             ));
         }
     }
-    per_host
+    Ok(per_host)
 }
 
 /// Returns the hosts whose copy is in use, and whether that makes the other copies outdated.
 fn users(survey: &Survey, volume: &str) -> (BTreeSet<usize>, bool) {
     let (mut users, mut has_writing_task) = (BTreeSet::new(), false);
     for (position, container) in running(survey) {
-        for mount in mounted(container).filter(|mount| name(mount) == volume) {
-            let is_task = service_of(container).is_some();
-            has_writing_task |= is_task && mount["RW"] == true;
+        for mount in container.volumes().filter(|mount| mount.name == volume) {
+            let is_task = container.service_id().is_some();
+            has_writing_task |= is_task && mount.is_writable;
             // A task that only reads follows the data.
-            users.extend((!is_task || mount["RW"] == true).then_some(position));
+            users.extend((!is_task || mount.is_writable).then_some(position));
         }
     }
     (users, has_writing_task)

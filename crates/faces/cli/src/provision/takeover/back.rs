@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_provision::docker::{Info, LocalNodeState, Node, Task, TaskState, VolumeHome, VolumeList, parse, parse_list};
 use skep_provision::host::quoted;
-use skep_provision::json::{items, name, text};
 use skep_provision::protocol::Request;
 use skep_provision::takeover::{self, HostPlan, Place, Plan, Stage, Transfer};
 
@@ -85,8 +85,9 @@ pub(super) async fn held_volumes(host: &Host, plan: &Plan) -> anyhow::Result<BTr
 async fn choose_transfers(run: &Run<'_>, left: &[String]) -> anyhow::Result<Vec<Transfer>> {
     let plan = &run.record.plan;
     let held = each(&run.hosts, async |host| held_volumes(host, plan).await).await?;
-    let homes = match run.manager().list("/skep/volumes").await {
+    let homes = match run.manager().get_json("/skep/volumes").await {
         Ok(volumes) => {
+            let volumes = parse_list("/skep/volumes", &volumes)?;
             refuse(&takeover::stranded_data(plan, &run.manager().list("/services").await?, left))?;
             Some(homes(run, &volumes).await?)
         }
@@ -97,7 +98,9 @@ async fn choose_transfers(run: &Run<'_>, left: &[String]) -> anyhow::Result<Vec<
     };
     let transfers = takeover::transfers(plan, &held, homes.as_ref()).map_err(anyhow::Error::msg)?;
     for (position, (host, own)) in run.planned().enumerate() {
-        let containers = host.list("/containers/json?all=1").await.unwrap_or_default();
+        // A skep that is down lists nothing. But an answer that cannot be parsed is an error.
+        let containers = host.get_json("/containers/json?all=1").await.unwrap_or_default();
+        let containers = parse_list("/containers/json", &containers).with_context(|| own.hostname.clone())?;
         refuse(&takeover::stranded_in_containers(own, &containers, left))?;
         let returns = |volume: &str| {
             transfers
@@ -105,9 +108,12 @@ async fn choose_transfers(run: &Run<'_>, left: &[String]) -> anyhow::Result<Vec<
                 .any(|transfer| transfer.from == position && transfer.source == Place::Skep(volume.to_owned()))
                 || own.volumes.iter().any(|planned| planned.name == volume)
         };
-        let listed = host.get("/volumes").await.unwrap_or_default();
-        let with_files = items(&listed["Volumes"]).iter().filter(|volume| volume["Labels"][FOLDER_LABEL].is_null());
-        for new in with_files.map(name).filter(|volume| !returns(volume)) {
+        let listed = match host.get_json("/volumes").await {
+            Ok(listed) => parse::<VolumeList>("/volumes", &listed).with_context(|| own.hostname.clone())?.volumes,
+            Err(_) => Vec::new(),
+        };
+        let with_files = listed.iter().filter(|volume| !volume.labels.contains_key(FOLDER_LABEL));
+        for new in with_files.map(|volume| &volume.name).filter(|volume| !returns(volume)) {
             say(&format!(
                 "The volume {new} on {} is newer than the takeover, and stays in skep's data root.",
                 own.hostname
@@ -118,29 +124,20 @@ async fn choose_transfers(run: &Run<'_>, left: &[String]) -> anyhow::Result<Vec<
 }
 
 /// Returns the position of each volume's home, and tells the user what else has changed.
-async fn homes(run: &Run<'_>, volumes: &[Value]) -> anyhow::Result<BTreeMap<String, usize>> {
-    let nodes = run.manager().list("/nodes").await?;
-    let position = |node: &Value| {
-        let mut named = run
-            .record
-            .plan
-            .hosts
-            .iter()
-            .enumerate()
-            .filter(|(_, host)| node["Description"]["Hostname"] == host.hostname);
-        named
-            .clone()
-            .find(|(_, host)| node["Status"]["Addr"] == host.address)
-            .or(named.next())
-            .map(|(position, _)| position)
+async fn homes(run: &Run<'_>, volumes: &[VolumeHome]) -> anyhow::Result<BTreeMap<String, usize>> {
+    let nodes: Vec<Node> = run.manager().list("/nodes").await?;
+    let position = |node: &Node| {
+        let mut named =
+            run.record.plan.hosts.iter().enumerate().filter(|(_, host)| node.description.hostname == host.hostname);
+        named.clone().find(|(_, host)| node.status.addr == host.address).or(named.next()).map(|(position, _)| position)
     };
     let mut homes = BTreeMap::new();
     for node in &nodes {
-        let hostname = text(&node["Description"]["Hostname"]);
-        let mut at_home = volumes.iter().filter(|volume| volume["HomeID"] == node["ID"]).map(name);
+        let hostname = node.description.hostname.as_str();
+        let mut at_home = volumes.iter().filter(|volume| volume.home_id == node.id).map(|volume| volume.name.as_str());
         let Some(position) = position(node) else {
             ensure!(
-                node["Status"]["State"] != "ready",
+                !node.is_ready(),
                 "{hostname} is not among Docker's hosts, and would go on running: drain and remove it first"
             );
             let is_needed = |volume: &&str| {
@@ -161,7 +158,7 @@ async fn homes(run: &Run<'_>, volumes: &[Value]) -> anyhow::Result<BTreeMap<Stri
         homes.extend(at_home.map(|volume| (volume.to_owned(), position)));
     }
     for volume in volumes {
-        ensure!(volume["Moving"].is_null(), "the volume {} is being moved: wait for the end", name(volume));
+        ensure!(volume.moving.is_none(), "the volume {} is being moved: wait for the end", volume.name);
     }
     if run.record.stage == Stage::Done {
         for service in takeover::changed_services(&run.record, &run.manager().list("/services").await?) {
@@ -213,7 +210,7 @@ pub(super) async fn put_back(
 pub(super) async fn start_docker(run: &Run<'_>, host: &Host) -> anyhow::Result<()> {
     host.tell(Request::StartDocker).await?;
     if let Some(key) = &run.unlock_key
-        && host.get("/info").await?["Swarm"]["LocalNodeState"] == "locked"
+        && host.get::<Info>("/info").await?.swarm.local_node_state == LocalNodeState::Locked
     {
         host.post("/swarm/unlock", json!({ "UnlockKey": key.trim() })).await?;
     }
@@ -246,22 +243,20 @@ async fn resume(run: &Run<'_>) -> anyhow::Result<()> {
     for service in services {
         // Docker skips a task whose status changes in that moment, and looks at it again only after another update.
         retry(PATIENCE, async || {
-            let to_zero = |spec: &mut Value| {
-                spec.clone_from(&service.request);
-                spec["Mode"]["Replicated"]["Replicas"] = 0.into();
-            };
-            manager.update(&format!("/services/{}", service.id), to_zero).await?;
-            let is_wanted = |task: &Value| {
-                task["ServiceID"] == service.id && matches!(text(&task["DesiredState"]), "ready" | "running")
+            let mut stopped = service.request.clone();
+            stopped.set_replicas(0)?;
+            manager.update(&format!("/services/{}", service.id), |spec| spec.clone_from(stopped.json())).await?;
+            let is_wanted = |task: &Task| {
+                task.service_id == service.id && matches!(task.desired_state, TaskState::Ready | TaskState::Running)
             };
             let is_gone = !manager.list("/tasks").await?.iter().any(is_wanted);
-            ensure!(is_gone, "Docker does not end the old tasks of {}", name(&service.request));
+            ensure!(is_gone, "Docker does not end the old tasks of {}", service.request.name);
             Ok(())
         })
         .await?;
     }
     for service in services {
-        manager.update(&format!("/services/{}", service.id), |spec| spec.clone_from(&service.request)).await?;
+        manager.update(&format!("/services/{}", service.id), |spec| spec.clone_from(service.request.json())).await?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use skep_model::networking::encryption::is_public;
 use skep_model::services::extras::volumes::is_generated_name;
-use skep_provision::json::{items, name, text};
+use skep_provision::docker::{Service, Task, UnlockKey};
 use skep_provision::network::{self, DATA_PATH_PORT, Port};
 use skep_provision::protocol::Request;
 use skep_provision::takeover::{self, HostSurvey, Plan, Stage, Survey};
@@ -66,10 +66,10 @@ pub(super) async fn run(run: &mut Run<'_>) -> anyhow::Result<()> {
         run.enter(Stage::Done).await?;
     }
     if run.record.plan.is_locked {
-        let key = run.manager().get("/swarm/unlockkey").await?;
+        let key: UnlockKey = run.manager().get("/swarm/unlockkey").await?;
         say(&format!(
             "The managers have a NEW unlock key. Keep the old one for --back. Store this one: {}",
-            text(&key["UnlockKey"])
+            key.unlock_key
         ));
     }
     let (switched, verified) = (began.map(|began| began.elapsed()), run.verify().await?);
@@ -90,7 +90,7 @@ async fn survey(hosts: &[Host], with_sizes: bool) -> anyhow::Result<Survey> {
     let manager = &hosts[0];
     let hosts = each(hosts, async |host| {
         let found: HostSurvey = host.ask(Request::Survey { with_sizes }).await?;
-        let address = text(&found.info["Swarm"]["NodeAddr"]).parse().ok().or(host.facts.addresses.first().copied());
+        let address = found.info.swarm.node_addr.parse().ok().or(host.facts.addresses.first().copied());
         let address = address.with_context(|| format!("{} has no IPv4 address", host.facts.destination))?;
         Ok(HostSurvey { destination: host.facts.destination.clone(), address: address.to_string(), ..found })
     })
@@ -108,17 +108,15 @@ async fn survey(hosts: &[Host], with_sizes: bool) -> anyhow::Result<Survey> {
         configs: manager.list("/configs").await?,
         hosts,
     };
-    let ready = BTreeSet::from_iter(
-        survey.nodes.iter().filter(|node| node["Status"]["State"] == "ready").map(|node| text(&node["ID"])),
-    );
+    let ready = BTreeSet::from_iter(survey.nodes.iter().filter(|node| node.is_ready()).map(|node| node.id.as_str()));
     ensure!(
-        ready == survey.hosts.iter().map(|host| text(&host.info["Swarm"]["NodeID"])).collect(),
+        ready == survey.hosts.iter().map(|host| host.info.swarm.node_id.as_str()).collect(),
         "the hosts that SSH has reached are not the swarm's ready nodes: check --host"
     );
     // The list lacks the swarm's ids of `host` and `bridge`.
-    for attachment in survey.services.iter().flat_map(|service| items(&service["Spec"]["TaskTemplate"]["Networks"])) {
-        if survey.networks.iter().all(|network| network["Id"] != attachment["Target"]) {
-            survey.networks.push(manager.get(&format!("/networks/{}", text(&attachment["Target"]))).await?);
+    for attachment in survey.services.iter().flat_map(|service| &service.spec.task_template.networks) {
+        if survey.networks.iter().all(|network| network.id != attachment.target) {
+            survey.networks.push(manager.get(&format!("/networks/{}", attachment.target)).await?);
         }
     }
     Ok(survey)
@@ -130,8 +128,8 @@ fn addresses(plan: &Plan) -> Vec<Ipv4Addr> {
 
 fn ports(plan: &Plan) -> [Port; 5] {
     network::ports(
-        plan.init["DataPathPort"]
-            .as_u64()
+        plan.init
+            .data_path_port
             .and_then(|port| port.try_into().ok())
             .filter(|port| *port > 0)
             .unwrap_or(DATA_PATH_PORT),
@@ -152,14 +150,14 @@ async fn check(run: &mut Run<'_>) -> anyhow::Result<()> {
         );
     }
     let survey = survey(&run.hosts, true).await?;
-    run.record.plan = takeover::plan(&survey);
+    run.record.plan = takeover::plan(&survey)?;
     run.read_secrets().await?;
     let plan = &run.record.plan;
     let mut remarks = plan.remarks.clone();
     fleet::examine(&run.hosts, &mut remarks).await?;
 
     let is_encrypted = addresses(plan).into_iter().any(is_public)
-        || plan.objects.networks.iter().any(|network| network.request["Options"].get("encrypted").is_some());
+        || plan.objects.networks.iter().any(|network| network.request.options.contains_key("encrypted"));
     // Docker's nodes have proved the managers' port.
     let [_, gossip_tcp, gossip_udp, data_path, tunnel] = ports(plan);
     let needed = Vec::from_iter([gossip_tcp, gossip_udp, data_path].into_iter().chain(is_encrypted.then_some(tunnel)));
@@ -171,10 +169,10 @@ async fn check(run: &mut Run<'_>) -> anyhow::Result<()> {
     remarks.refusals.extend(far.map(|far| format!("{far}: make the far ones workers with `docker node demote`")));
 
     let containers = survey.hosts.iter().zip(&plan.hosts).flat_map(|(found, host)| {
-        found.containers.iter().filter(|container| host.containers.iter().any(|own| own == name(container)))
+        found.containers.iter().filter(|container| host.containers.iter().any(|own| own == container.name()))
     });
     let dry_run_request = Request::DryRun {
-        init: plan.init.clone(),
+        init: plan.init.json().clone(),
         objects: plan.objects.clone(),
         containers: containers.cloned().collect(),
     };
@@ -185,14 +183,9 @@ async fn check(run: &mut Run<'_>) -> anyhow::Result<()> {
 
 fn print(plan: &Plan, notes: &[String]) {
     let mut lines = vec![String::new(), "The takeover moves:".to_owned()];
-    let objects = &plan.objects;
-    for (kind, all) in [
-        ("service", &objects.services),
-        ("network", &objects.networks),
-        ("secret", &objects.secrets),
-        ("config", &objects.configs),
-    ] {
-        let names = Vec::from_iter(all.iter().map(|object| name(&object.request)));
+    let [networks, secrets, configs, services] = plan.objects.by_kind();
+    for (kind, all) in [services, networks, secrets, configs] {
+        let names = Vec::from_iter(all.iter().map(|object| object.name));
         lines.extend((!all.is_empty()).then(|| format!("  {}: {}", count(all.len(), kind), names.join(", "))));
     }
     for host in &plan.hosts {
@@ -248,15 +241,15 @@ async fn pause(run: &mut Run<'_>) -> anyhow::Result<()> {
     for host in run.nodes() {
         run.manager().update(&format!("/nodes/{}", host.node_id), |spec| spec["Availability"] = "pause".into()).await?;
     }
-    let (mut plan, shown) = (takeover::plan(&survey(&run.hosts, false).await?), &run.record.plan);
+    let (mut plan, shown) = (takeover::plan(&survey(&run.hosts, false).await?)?, &run.record.plan);
     let mut is_same = plan.objects == shown.objects && plan.remarks.refusals.is_empty();
     for (now, then) in plan.hosts.iter_mut().zip(&shown.hosts) {
         let named = |host: &takeover::HostPlan| {
             Vec::from_iter(host.volumes.iter().filter(|volume| !is_generated_name(&volume.name)).cloned())
         };
         is_same &= named(now) == named(then) && now.images == then.images && now.containers == then.containers;
-        if now.node_spec.is_object() {
-            now.node_spec["Availability"] = then.node_spec["Availability"].clone();
+        if now.node_spec.json().is_object() {
+            now.node_spec.set_availability(then.node_spec.availability.as_deref())?;
         }
     }
     ensure!(is_same, "something has changed since the plan, so Docker goes on serving. Run the command again");
@@ -272,7 +265,7 @@ async fn join(run: &Run<'_>) -> anyhow::Result<()> {
     .await?;
     for (position, (host, plan)) in run.planned().enumerate() {
         match host.member().await? {
-            None if position == 0 => host.init(&plan.address, run.record.plan.init.clone()).await?,
+            None if position == 0 => host.init(&plan.address, run.record.plan.init.json().clone()).await?,
             None => host.join(&plan.address, run.manager(), plan.is_manager()).await?,
             Some(_) => {}
         }
@@ -285,7 +278,7 @@ async fn start(run: &mut Run<'_>) -> anyhow::Result<()> {
     for (host, plan) in run.planned().filter(|(_, plan)| !plan.node_id.is_empty()) {
         let id = host.member().await?.context("a host has left the swarm")?.node_id;
         run.manager().await_node(&id).await?;
-        run.manager().update(&format!("/nodes/{id}"), |spec| spec.clone_from(&plan.node_spec)).await?;
+        run.manager().update(&format!("/nodes/{id}"), |spec| spec.clone_from(plan.node_spec.json())).await?;
         node_ids.insert(plan.node_id.clone(), id);
     }
     if !run.record.plan.guests.is_empty() {
@@ -302,8 +295,9 @@ async fn start(run: &mut Run<'_>) -> anyhow::Result<()> {
     if run.record.plan.is_locked {
         run.manager().update("/swarm", |spec| spec["EncryptionConfig"]["AutoLockManagers"] = true.into()).await?;
     }
-    let services = run.manager().list("/services").await?;
-    run.record.specs = services.iter().map(|service| (name(service).to_owned(), service["Spec"].clone())).collect();
+    let services: Vec<Service> = run.manager().list("/services").await?;
+    run.record.specs =
+        services.iter().map(|service| (service.spec.name.clone(), service.spec.json().clone())).collect();
     Ok(())
 }
 
@@ -312,13 +306,13 @@ async fn start_owners(run: &Run<'_>, node_ids: BTreeMap<String, String>) -> anyh
     let plan = &run.record.plan;
     let mut objects = plan.objects.clone();
     objects.services.retain(|service| !plan.guests.contains(&service.id));
-    let owners = BTreeSet::from_iter(objects.services.iter().map(|service| name(&service.request).to_owned()));
+    let owners = BTreeSet::from_iter(objects.services.iter().map(|service| service.request.name.clone()));
     run.manager().tell(Request::CreateObjects { objects, node_ids }).await?;
     let wanted: usize = owners.iter().filter_map(|service| plan.running.get(service)).sum();
     // The verification names a task that finds no node.
     let _ = retry(PATIENCE / 8, async || {
         ensure!(
-            run.manager().list("/tasks").await?.iter().filter(|task| !text(&task["NodeID"]).is_empty()).count()
+            run.manager().list::<Task>("/tasks").await?.iter().filter(|task| !task.node_id.is_empty()).count()
                 >= wanted
         );
         Ok(())

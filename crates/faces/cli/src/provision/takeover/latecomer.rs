@@ -6,7 +6,7 @@
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use skep_provision::json::text;
+use skep_provision::docker::Service;
 use skep_provision::protocol::Request;
 use skep_provision::takeover::{self, HostPlan, Record, Stage};
 
@@ -85,7 +85,7 @@ pub(super) async fn to_skep(
     }
     let id = host.member().await?.context("the host has left the swarm")?.node_id;
     manager.await_node(&id).await?;
-    manager.update(&format!("/nodes/{id}"), |spec| spec.clone_from(&plan.node_spec)).await?;
+    manager.update(&format!("/nodes/{id}"), |spec| spec.clone_from(plan.node_spec.json())).await?;
     replace_node_id(manager, &plan.node_id, &id).await?;
     let failures: Vec<String> = host.ask(Request::AdoptContainers(plan.clone())).await?;
     ensure!(failures.is_empty(), "skep has not taken everything:\n  {}", failures.join("\n  "));
@@ -110,10 +110,10 @@ async fn await_tasks(run: &Run<'_>, manager: &Host, plan: &HostPlan) -> anyhow::
 
 /// Updates the services whose constraints still have Docker's id of a node.
 async fn replace_node_id(manager: &Host, old: &str, new: &str) -> anyhow::Result<()> {
-    for service in manager.list("/services").await? {
-        let wanted: Value = serde_json::from_str(&service["Spec"].to_string().replace(old, new))?;
-        if wanted != service["Spec"] {
-            manager.update(&format!("/services/{}", text(&service["ID"])), |spec| spec.clone_from(&wanted)).await?;
+    for service in manager.list::<Service>("/services").await? {
+        let wanted: Value = serde_json::from_str(&service.spec.json().to_string().replace(old, new))?;
+        if wanted != *service.spec.json() {
+            manager.update(&format!("/services/{}", service.id), |spec| spec.clone_from(&wanted)).await?;
         }
     }
     Ok(())

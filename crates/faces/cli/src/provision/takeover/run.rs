@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::Value;
+use skep_provision::docker::{Container, Task, TaskState};
 use skep_provision::protocol::Request;
 use skep_provision::takeover::{HostPlan, Record, Stage, missing_tasks};
 
@@ -74,7 +75,7 @@ impl Run<'_> {
     }
 
     pub(super) async fn restore_availability(&self, host: &HostPlan) -> anyhow::Result<()> {
-        let restore = |spec: &mut Value| spec["Availability"] = host.node_spec["Availability"].clone();
+        let restore = |spec: &mut Value| spec["Availability"] = host.node_spec.availability.clone().into();
         self.manager().update(&format!("/nodes/{}", host.node_id), restore).await
     }
 
@@ -96,21 +97,20 @@ impl Run<'_> {
     async fn require_running(&self) -> anyhow::Result<BTreeSet<String>> {
         let (mut missing, mut starts) = (Vec::new(), BTreeSet::new());
         if self.nodes().next().is_some() {
-            let tasks = self.manager().list("/tasks").await?;
+            let tasks: Vec<Task> = self.manager().list("/tasks").await?;
             missing = missing_tasks(&self.record.plan, &self.manager().list("/services").await?, &tasks);
             starts.extend(
-                tasks.iter().filter(|task| task["Status"]["State"] == "running").map(|task| task["ID"].to_string()),
+                tasks.iter().filter(|task| task.status.state == TaskState::Running).map(|task| task.id.clone()),
             );
         }
         for (host, plan) in self.planned() {
             for name in &plan.running {
-                let state = host.get(&format!("/containers/{name}/json")).await?["State"].take();
-                let is_well = state["Status"] == "running"
-                    && (state["Health"].is_null() || state["Health"]["Status"] == "healthy");
+                let state = host.get::<Container>(&format!("/containers/{name}/json")).await?.state;
                 missing.extend(
-                    (!is_well).then(|| format!("the container {name} on {} is not running and healthy", plan.hostname)),
+                    (!state.is_well())
+                        .then(|| format!("the container {name} on {} is not running and healthy", plan.hostname)),
                 );
-                starts.insert(state["StartedAt"].to_string());
+                starts.insert(state.started_at);
             }
         }
         ensure!(missing.is_empty(), "not everything runs again:\n  {}", missing.join("\n  "));
