@@ -313,7 +313,7 @@ impl Command {
             Self::Verb(verb) => return Box::pin(verb.run()).await,
             Self::Env(command) => return Box::pin(command.run()).await,
             Self::Preview(command) => Box::pin(command.run()).await?,
-            Self::New(command) => command.run()?,
+            Self::New(command) => Box::pin(command.run()).await?,
             Self::Registry(group) => registry::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Stack(group) => return stack::run(&group.daemon, group.command).await,
             Self::Secret(group) => return blob::run(&group.daemon, "secret", group.command).await,

@@ -37,7 +37,7 @@ pub mod units;
 mod variables;
 mod yaml;
 
-pub use document::{read_text, read_yaml};
+pub use document::{read_text, read_yaml, write_yaml};
 pub use files::{Entry, FileError, Files, Kind, MemoryFiles, Tracking, follow_links};
 pub use load::{load, load_literal_variables, load_variables, project_name};
 pub use options::Options;

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use skep_access::git::{check_git_request, roles_of_commit};
 use skep_access::{Caller, Deployment};
 use skep_builder::ClassicRequest;
+use skep_catalogue::Catalogue;
 use skep_compose::{MemoryFiles, Problem, load_variables};
 use skep_model::containers::reference::Reference;
 use skep_model::containers::secret::SecretBytes;
@@ -26,6 +27,7 @@ use skep_translate::{Bundle, Confinement, Request, Translation};
 use tokio::sync::{OnceCell, Semaphore, watch};
 
 use crate::builds::Messages;
+use crate::catalogue::Catalogues;
 use crate::commit::{Commit, ROOT};
 use crate::git::{GitError, Head, Remote};
 use crate::{boxed, builds};
@@ -101,6 +103,7 @@ pub struct Deployer {
     folder: PathBuf,
     is_folder_emptied: OnceCell<()>,
     fetches: Semaphore,
+    catalogues: Catalogues,
     /// Stacks of which a commit is being fetched, loaded or built.
     busy: watch::Sender<BTreeSet<String>>,
 }
@@ -135,6 +138,7 @@ impl Deployer {
             folder: data_root.join("git"),
             is_folder_emptied: OnceCell::new(),
             fetches: Semaphore::new(MAX_FETCHES),
+            catalogues: Catalogues::default(),
             busy: watch::Sender::default(),
         }
     }
@@ -273,13 +277,23 @@ impl Deployer {
     ) -> Result<Remote, NodeError> {
         let [of_preview, _] = roles_of_commit(&self.node.view()?, stack, &author.caller.role);
         check_git_request(&author.caller.role.clone().union(of_preview), stack, requested).map_err(node_error)?;
+        Remote::open(self.git_folder().await?, &author.caller.role, requested).await
+    }
+
+    /// Reads the catalogue in an absolute folder or at a git address, which an admin must have chosen.
+    #[boxed]
+    pub async fn catalogue(&self, source: &str) -> Result<Arc<Catalogue>, NodeError> {
+        self.catalogues.read(self.git_folder().await?, source).await
+    }
+
+    async fn git_folder(&self) -> Result<&std::path::Path, NodeError> {
         // A daemon that was killed has left its folders.
         let emptied = self.is_folder_emptied.get_or_try_init(|| {
             let folder = self.folder.clone();
             blocking(move || skep_os::file::empty_directory(&folder))
         });
         emptied.await.map_err(NodeError::file("empty", &self.folder))?;
-        Remote::open(&self.folder, &author.caller.role, requested).await
+        Ok(&self.folder)
     }
 
     /// Makes the leader look for a newer commit if it builds one, because that build has the stack's turn.

@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 mod builds;
+mod catalogue;
 mod commit;
 mod context;
 mod deployer;

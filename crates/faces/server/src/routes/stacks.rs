@@ -1,5 +1,6 @@
 //! API routes that describe stacks, and deploy, roll back and remove them. Docker has no such routes.
 
+mod catalogue;
 mod chores;
 mod deploy;
 mod git;
@@ -64,6 +65,7 @@ pub(crate) fn routes() -> Vec<Route> {
     [
         own,
         deploy::routes(),
+        catalogue::routes(),
         chores::routes(),
         progress::routes(),
         git::routes(),

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Labels;
 use crate::admin::access::{Account, Role};
+use crate::deploys::stack::git::{GitAddress, Transport};
 use crate::error::{Invalid, invalid};
 use crate::networking::encryption;
 use crate::services::storage::{FAILOVER_DELAYS, parse_failover_delay};
@@ -32,6 +33,8 @@ enum Kind {
     Telegram,
     Roles,
     PublicKey,
+    /// The address of a git repository that needs no credentials, or an absolute path.
+    Repository,
     OneOf(&'static [&'static str]),
 }
 
@@ -81,6 +84,7 @@ settings! {
     ALERTS_CHECK_NETWORK: "alerts.check-network", "true", Kind::Switch, "The leader tests domains, web ports and the paths between hosts";
     FAILOVER_DELAY: "failover.delay", "30s", Kind::FailoverDelay, "Time before the only writer of shared storage is replaced";
     UPGRADE_KEY: "upgrade.key", "", Kind::PublicKey, "Public key of minisign that must have signed the file of an upgrade";
+    CATALOGUE: "catalogue", "", Kind::Repository, "Git URL or managers' folder with more templates, in Dokploy's format";
     TRUSTED_CA: "trusted-ca", "", Kind::Text, "PEM of more authorities for all outgoing TLS";
 }
 
@@ -215,6 +219,12 @@ impl Kind {
                 value.split_whitespace().last().is_some_and(|key| key.len() == 56 && key.starts_with("RW")),
                 "a public key of minisign, such as @minisign.pub".to_owned(),
             ),
+            Self::Repository => (
+                GitAddress::parse(value)
+                    .is_ok_and(|address| address.server().is_ok_and(|(transport, _)| transport != Transport::Ssh)),
+                "the https:// URL of a public git repository, or the absolute path of a folder on the managers"
+                    .to_owned(),
+            ),
             Self::Roles => (roles(value).is_some(), "like ops=admin;shop=operator:shop;staff=read-only".to_owned()),
         };
         if fits { Ok(()) } else { Err(wanted) }
@@ -232,6 +242,12 @@ mod tests {
         for (key, value) in [("dashboard.port", "0"), ("oidc.issuer", "http://a"), ("oidc.roles", "a=root"), ("a", "b")]
         {
             assert!(settings.set(key, Some(value.into())).is_err(), "{key}");
+        }
+        for address in ["templates", "git@example.com:a/b", "https://token@example.com/a"] {
+            assert!(settings.set("catalogue", Some(address.into())).is_err(), "{address}");
+        }
+        for address in ["/srv/templates", "https://example.com/a.git#main"] {
+            settings.set("catalogue", Some(address.into())).unwrap();
         }
         settings.set("alerts.smtp", Some("smtps://a:b@c".into())).unwrap();
         assert_eq!(settings.shown(ALERTS_SMTP), "(hidden)");

@@ -1,0 +1,147 @@
+//! Makes a project from a template of a catalogue, and asks the user for the answers that the template lacks.
+
+use std::path::Path;
+
+use anyhow::{Context, anyhow, ensure};
+use hyper::StatusCode;
+use skep_catalogue::{Catalogue, CatalogueList, CatalogueRow, Generator, TemplateAnswers, TemplateProject};
+use skep_compose::path;
+use skep_model::text::plain;
+use skep_os::clock::now;
+
+use super::folder;
+use crate::api::{self, Api};
+use crate::context::Daemon;
+use crate::disk::{self, Disk};
+use crate::output::{self, Line};
+use crate::{consent, system};
+
+pub(super) const ORIGIN: &str = "Other people write the catalogue, and skep has not tested it.";
+
+pub(super) enum Source {
+    /// A folder of this machine.
+    Local(Catalogue),
+    /// A manager reads the catalogue. Without a URL it takes the swarm's setting.
+    Swarm { api: Api, url: String },
+}
+
+impl Source {
+    pub(super) async fn open(named: Option<&str>, daemon: &Daemon) -> anyhow::Result<Self> {
+        let named = named.unwrap_or_default();
+        if named.is_empty() || named.contains("://") {
+            let api = Api::signed_in(daemon).await?;
+            return Ok(Self::Swarm { api, url: named.to_owned() });
+        }
+        ensure!(
+            Path::new(named).is_dir(),
+            "the catalogue {named} is neither a folder nor a URL such as https://HOST/PATH"
+        );
+        let root = path::join(&disk::working_directory()?, &system::to_slashes(named));
+        Catalogue::read(&Disk::default(), &root, named).map(Self::Local).map_err(anyhow::Error::msg)
+    }
+
+    pub(super) async fn list(&self, search: &str) -> anyhow::Result<CatalogueList> {
+        match self {
+            Self::Local(catalogue) => Ok(catalogue.list(search)),
+            Self::Swarm { api, url } => {
+                let path = format!("/skep/catalogue{}", api::query(&[("search", search), ("source", url)]));
+                api.call_patiently("GET", &path, &()).await.map_err(explained)
+            }
+        }
+    }
+
+    /// Returns `None` if the catalogue has no such template.
+    async fn project(&self, name: &str, answers: &TemplateAnswers) -> anyhow::Result<Option<TemplateProject>> {
+        match self {
+            Self::Local(catalogue) => {
+                let generator = Generator { now: now(), random: &rand::random };
+                catalogue.project(name, answers, &generator).transpose().map_err(anyhow::Error::msg)
+            }
+            Self::Swarm { api, url } => {
+                let path = format!("/skep/catalogue/{}{}", api::escaped(name), api::query(&[("source", url)]));
+                match api.call_patiently("POST", &path, answers).await {
+                    Err(error) if api::refusal(&error) == Some(StatusCode::NOT_FOUND) => Ok(None),
+                    reply => reply.map(Some).map_err(explained),
+                }
+            }
+        }
+    }
+}
+
+/// Adds the way out to an error of a swarm that cannot be asked, or is too old to have a catalogue.
+fn explained(error: anyhow::Error) -> anyhow::Error {
+    match api::refusal(&error) {
+        Some(_) => error,
+        None => anyhow!("{error:#}\nA catalogue needs no swarm if you clone it, and pass its folder to --catalogue."),
+    }
+}
+
+/// Writes the project of a template. Returns false if the catalogue has no such template.
+pub(super) async fn write(source: &Source, name: &str, folder: &Path, domain: String) -> anyhow::Result<bool> {
+    let mut answers = TemplateAnswers { domain, ..TemplateAnswers::default() };
+    let Some(mut project) = source.project(name, &answers).await? else { return Ok(false) };
+    folder::check_unused(folder)?;
+    let described = description(&project.template);
+    output::to_stdout(&described);
+    if project.files.is_empty() {
+        ask(&project, &mut answers)?;
+        project = source.project(name, &answers).await?.context("the template has just left the catalogue")?;
+        ensure!(!project.files.is_empty(), "nothing was written, because an answer is empty");
+        // An answer may name a port or a folder of the host.
+        if description(&project.template) != described {
+            output::to_stdout(&description(&project.template));
+        }
+    }
+    folder::write(folder, &project.files, &project.private_files)?;
+    let is_from_shell = |name: &&String| !answers.values.contains_key(*name) && std::env::var_os(name).is_some();
+    for name in project.shell_variables.iter().filter(is_from_shell) {
+        output::to_stderr(&Line::warning(&format!("a deploy would give the template your shell's variable {name}")));
+    }
+    if !project.urls.is_empty() {
+        println!("It will answer at {}.", plain(&project.urls.join(", ")));
+    }
+    println!("Its settings and passwords are in .env. Read compose.yaml, and run `skep deploy` in that folder.");
+    Ok(true)
+}
+
+fn description(row: &CatalogueRow) -> Vec<Line> {
+    let title = format!("{} {}", row.title, row.version);
+    let mut lines = vec![Line::text(&format!("{}: {}", title.trim_end(), row.description)), Line::text(ORIGIN)];
+    lines.push(Line::text(match row.host_access.is_empty() {
+        true => "It asks nothing of the host.",
+        false => "It asks this of the host:",
+    }));
+    lines.extend(row.host_access.iter().map(|request| Line::text(&format!("  {request}"))));
+    lines
+}
+
+/// Takes each lacking value from the shell's variable of that name, and asks for the rest.
+fn ask(project: &TemplateProject, answers: &mut TemplateAnswers) -> anyhow::Result<()> {
+    let mut open = Vec::new();
+    for (name, reason) in &project.lacks_values {
+        match std::env::var(name).ok().filter(|value| !value.is_empty()) {
+            Some(value) => {
+                println!("{} is taken from your shell.", plain(name));
+                answers.values.insert(name.clone(), value);
+            }
+            None => open.push((name, reason)),
+        }
+    }
+    let domain = project.lacks_domain.then(|| "pass --domain with the domain of its site".to_owned());
+    let steps =
+        Vec::from_iter(domain.into_iter().chain(open.iter().map(|(name, _)| format!("export {}", plain(name)))));
+    ensure!(
+        steps.is_empty() || consent::has_terminal(),
+        "nothing was written, because the template needs more and there is no terminal to ask on: {}",
+        steps.join(", and ")
+    );
+    if project.lacks_domain {
+        answers.domain = consent::question("Domain of the site, such as app.example.com:")?;
+    }
+    for (name, reason) in open {
+        let explanation = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
+        let prompt = plain(&format!("{name}{explanation}, which is not shown as you type: "));
+        answers.values.insert(name.clone(), rpassword::prompt_password(prompt)?);
+    }
+    Ok(())
+}

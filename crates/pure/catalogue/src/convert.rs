@@ -1,0 +1,182 @@
+//! Runs the steps that convert a template to a Compose project, in their order.
+
+use std::collections::BTreeMap;
+
+use crate::bodies::{CatalogueRow, TemplateAnswers, TemplateProject};
+use crate::config::{self, Config};
+use crate::env_file::{self, EnvLine};
+use crate::generator::Generator;
+use crate::limits::{self, shown};
+use crate::routes::{self, Route, is_host, with_https};
+use crate::values::{Place, STAND_IN_DOMAIN, Section, Values};
+use crate::{Result, compose_file, host_access, loading};
+
+const HEADER: &str = "# From a catalogue of templates. Other people wrote this file, and skep has not tested it.\n";
+/// The value of a required variable while the user has not given one. It is valid as a text, a number and a port.
+const STAND_IN_VALUE: &str = "1";
+/// Names that would make a repository of a folder, or change which files git commits.
+const NAMES_OF_GIT: [&str; 3] = [".git", ".gitignore", ".gitattributes"];
+
+pub(crate) struct Template {
+    pub(crate) row: CatalogueRow,
+    /// The text of `docker-compose.yml`.
+    pub(crate) compose: String,
+    /// The text of `template.toml`.
+    pub(crate) config: String,
+}
+
+pub(crate) fn convert(
+    template: &Template,
+    answers: &TemplateAnswers,
+    generator: &Generator<'_>,
+) -> Result<TemplateProject> {
+    let mut config = config::parse(&template.config)?;
+    // Dokploy sets this name for every template.
+    config.variables.entry("APP_NAME".to_owned()).or_insert_with(|| template.row.name.clone());
+    let given_domain = checked_domain(&answers.domain)?;
+    let domain = given_domain.as_deref().unwrap_or(STAND_IN_DOMAIN);
+    let mut values = Values::new(&config, domain, generator);
+    let project = assemble(template, &config, domain, answers, &mut values, generator);
+    let mut project = project.map_err(|reason| values.without_secrets(&reason))?;
+
+    let has_site = values.uses_domain || !project.urls.is_empty();
+    if given_domain.is_some() && !has_site {
+        return Err("it has no site, so leave out the domain".to_owned());
+    }
+    project.lacks_domain = has_site && given_domain.is_none();
+    if project.lacks_domain || !project.lacks_values.is_empty() {
+        return Ok(TemplateProject { files: BTreeMap::new(), private_files: Vec::new(), urls: Vec::new(), ..project });
+    }
+    Ok(project)
+}
+
+/// Returns `None` if the user has named no domain. People often paste a URL.
+fn checked_domain(typed: &str) -> Result<Option<String>> {
+    let domain = typed.trim().trim_start_matches("https://").trim_end_matches('/').to_ascii_lowercase();
+    match domain.as_str() {
+        "" => Ok(None),
+        _ if is_host(&domain) => Ok(Some(domain)),
+        _ => Err(format!("{typed:?} is no domain: write only the name, such as app.example.com")),
+    }
+}
+
+/// Makes the project, with stand-ins for the answers that are lacking.
+fn assemble<'a>(
+    template: &Template,
+    config: &'a Config,
+    domain: &str,
+    answers: &TemplateAnswers,
+    values: &mut Values<'a>,
+    generator: &Generator<'_>,
+) -> Result<TemplateProject> {
+    let routes = routes::choose(&config.domains, domain, values)?;
+    let mut env = environment(config, &routes, values)?;
+    if template.compose.contains("${APP_NAME}") && value_of(&env, "APP_NAME").is_none() {
+        env.push(EnvLine::Variable { name: "APP_NAME".to_owned(), value: template.row.name.clone() });
+    }
+    let mut compose = compose_file::with_own_files(&template.compose);
+    let hosts = env.iter().filter_map(EnvLine::variable).filter(|(_, value)| routes.iter().any(|it| it.host == *value));
+    for (name, _) in hosts.take(limits::ITEMS) {
+        compose = with_https(&compose, &format!("${{{name}}}"));
+    }
+    let lacks_values = add_answers(&mut env, &compose, answers)?;
+
+    let mut files = mounted_files(config, values)?;
+    let with_secrets = files.iter().filter(|(_, text)| values.has_secret(text)).map(|(path, _)| path.clone());
+    let private_files = [".env".to_owned()].into_iter().chain(with_secrets).collect();
+    files.insert(".env".to_owned(), env_file::write(&env)?);
+    files.insert("compose.yaml".to_owned(), format!("{HEADER}{}", compose_file::adapt(&compose, &routes)?));
+
+    let urls = routes.iter().map(Route::url).collect();
+    let mut project = TemplateProject { template: template.row.clone(), private_files, urls, ..Default::default() };
+    match loading::load(&files, &format!("/{}/project", generator.hex(32))) {
+        Ok(loaded) => {
+            let requests = host_access::list(&loaded.project, &routes);
+            project.template.host_access = requests.iter().map(|line| shown(&values.without_secrets(line))).collect();
+            project.shell_variables = loaded.shell_variables.iter().map(|name| shown(name)).collect();
+        }
+        // A stand-in may be the cause. The project is loaded again when it has the answers.
+        Err(_) if !lacks_values.is_empty() => {}
+        Err(reason) => return Err(reason),
+    }
+    Ok(TemplateProject { files, lacks_values, ..project })
+}
+
+fn environment<'a>(config: &'a Config, routes: &[Route<'_>], values: &mut Values<'a>) -> Result<Vec<EnvLine>> {
+    let mut lines = Vec::new();
+    let mut bytes = 0;
+    for line in &config.env {
+        match line.variable() {
+            None => lines.push(line.clone()),
+            // Such a variable could name another stack, or other files of the user.
+            Some((name, _)) if name.starts_with("COMPOSE_") && name != "COMPOSE_PROFILES" => {}
+            Some((name, _)) => {
+                let value = compose_file::with_own_files(&values.get(Section::Env, name)?.unwrap_or_default());
+                let value = routes.iter().fold(value, |value, route| with_https(&value, &route.host));
+                bytes += value.len();
+                if bytes > limits::EXPANDED_BYTES {
+                    return Err(format!("its environment has more than {} MiB", limits::EXPANDED_BYTES >> 20));
+                }
+                lines.push(EnvLine::Variable { name: name.to_owned(), value });
+            }
+        }
+    }
+    Ok(lines)
+}
+
+fn value_of<'a>(env: &'a [EnvLine], wanted: &str) -> Option<&'a str> {
+    env.iter().filter_map(EnvLine::variable).find(|(name, _)| *name == wanted).map(|(_, value)| value)
+}
+
+/// Sets the variables that the Compose file requires and the template leaves empty. Returns those without an answer.
+fn add_answers(env: &mut Vec<EnvLine>, compose: &str, answers: &TemplateAnswers) -> Result<BTreeMap<String, String>> {
+    let mut required = compose_file::required_variables(&compose_file::parse(compose)?);
+    if required.len() > limits::ITEMS {
+        return Err(format!("it requires more than {} variables", limits::ITEMS));
+    }
+    required.retain(|name, _| !name.starts_with("COMPOSE_") && value_of(env, name).is_none_or(str::is_empty));
+    if let Some(name) = answers.values.keys().find(|name| !required.contains_key(*name)) {
+        return Err(format!("it does not ask for {name}"));
+    }
+    env.retain(|line| line.variable().is_none_or(|(name, _)| !required.contains_key(name)));
+    let mut lacking = BTreeMap::new();
+    for (name, reason) in required {
+        let answer = answers.values.get(&name).filter(|answer| !answer.is_empty());
+        if answer.is_none() {
+            lacking.insert(name.clone(), shown(&reason));
+        }
+        env.push(EnvLine::Variable { name, value: answer.map_or(STAND_IN_VALUE, String::as_str).to_owned() });
+    }
+    Ok(lacking)
+}
+
+/// Returns the texts of the template's files by their paths in the project.
+fn mounted_files<'a>(config: &'a Config, values: &mut Values<'a>) -> Result<BTreeMap<String, String>> {
+    let mut files = BTreeMap::new();
+    for file in &config.files {
+        let written = values.expand(&file.path, Place::File)?;
+        // As in Dokploy, a path that begins with a slash is below `files` too.
+        let parts = Vec::from_iter(written.split('/').filter(|part| !["", "."].contains(part)));
+        if parts.len() > limits::NESTING || !parts.iter().all(|part| is_safe_name(part)) || values.has_secret(&written)
+        {
+            return Err(format!("it would write the file {written:?}, whose path is not allowed"));
+        }
+        // Authors ask for a folder with an empty file. A mount of a missing path becomes a volume without it.
+        let is_file = parts.last().is_some_and(|name| !file.content.is_empty() || name.contains('.'));
+        if is_file && !written.ends_with('/') {
+            files.insert(format!("files/{}", parts.join("/")), values.expand(&file.content, Place::File)?);
+        }
+    }
+    match files.keys().find(|path| files.keys().any(|other| other.starts_with(&format!("{path}/")))) {
+        Some(path) => Err(format!("{path} is both a file and a folder")),
+        None => Ok(files),
+    }
+}
+
+/// Whether a name means a plain file or folder on every system, and needs no escape in `.gitignore`.
+fn is_safe_name(name: &str) -> bool {
+    name.len() <= limits::NAME_BYTES
+        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-+@".contains(letter))
+        && !name.ends_with('.')
+        && !NAMES_OF_GIT.iter().any(|reserved| name.eq_ignore_ascii_case(reserved))
+}
