@@ -89,3 +89,17 @@ type CheckReply = { Valid: boolean; Problems: FileProblem[]; Services: string[] 
 type RevisionFiles = { Revision: number; Files: Record<string, string>; Profiles: string[]; Hidden: string[] };
 type VariableRow = { Name: string; Value: string | null; Secret: boolean; Origin: string };
 type TemplateRow = { Name: string; Description: string; Files: Record<string, string> };
+
+// The types of the routes below /skep/catalogue: crates/pure/catalogue/src/bodies.rs.
+
+type CatalogueList = { Source: string; Templates: CatalogueRow[]; Skipped: Record<string, string> };
+
+interface CatalogueRow extends Record<"Name" | "Title" | "Description" | "Version", string> {
+  Tags: string[];
+  HostAccess: string[];
+}
+
+interface TemplateProject extends Record<"LacksValues" | "Files", Record<string, string>> {
+  Template: CatalogueRow;
+  LacksDomain: boolean;
+}

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { mkdirSync, writeFileSync } from "node:fs";
 import { page, sh, signIn } from "./browser.js";
 import { confirm, follow, look, MARKUP, open, press, sees, test } from "./harness.js";
 
@@ -79,6 +79,32 @@ test("previews are switched on, listed and removed", async () => {
   await press("Remove next");
   await confirm();
   await sees("There are no previews");
+  await open("Stacks");
+});
+
+test("a template of the catalogue is found, tells what it asks of the host, and fills the editor", async () => {
+  const templates = { notes: "config.domains = [{serviceName = 'web', port = 80}]", broken: "=" };
+  for (const [name, config] of Object.entries(templates)) {
+    const folder = `catalogue/blueprints/${name}`;
+    mkdirSync(folder, { recursive: true });
+    writeFileSync(`${folder}/docker-compose.yml`, "services:\n  web:\n    image: busybox\n    privileged: true\n");
+    writeFileSync(`${folder}/template.toml`, config);
+    writeFileSync(`${folder}/meta.json`, JSON.stringify({ description: `A diary ${MARKUP}` }));
+  }
+  sh('skep settings set "catalogue=$PWD/catalogue"');
+  await follow("New stack");
+  await press("Search the catalogue");
+  await page.getByLabel("Filter templates").fill("diary");
+  await sees(MARKUP, "td");
+  await sees("1 template cannot be used");
+  await look("catalogue");
+  await press("Use notes");
+  await sees("web is privileged", "dialog");
+  await look("catalogue-questions");
+  await confirm({ "Domain of the site": "notes.test" });
+  await sees("skep.http: https://notes.test");
+  await sees("The files are valid: 1 service");
+  await press("Discard");
   await open("Stacks");
 });
 

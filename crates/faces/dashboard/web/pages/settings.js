@@ -47,6 +47,7 @@ const GROUPS = {
     "failover.delay": "Delay before a failover",
     "automation.other-tools": "Follow the labels of other tools",
     "upgrade.key": "Key that signs upgrades",
+    catalogue: "Catalogue of templates",
   },
   "Single sign-on": {
     "oidc.issuer": "Provider",

@@ -9,6 +9,7 @@ import { button, loading } from "../parts/basics.js";
 import { Code } from "../parts/code.js";
 import { ask, attempt, Form, field } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
+import { Catalogue } from "./catalogue.js";
 import { addUploads, chosenFiles, droppedFiles, isBlank, newDraft, toBundle } from "./draft.js";
 import { nameField, optionFields, optionQuery } from "./options.js";
 import { confirmPlan } from "./plan.js";
@@ -177,13 +178,16 @@ function verdict(check, isCurrent, show) {
     </div>`;
 }
 
-/** @param {{ choose: (template: TemplateRow) => void }} props */
-function Templates({ choose }) {
+/** @param {{ choose: (template: TemplateRow) => void, browse: () => void }} props */
+function Templates({ choose, browse }) {
   /** @type {TemplateRow[]} */
   const templates = useGet("/skep/templates").data ?? [];
   return html`
     <p class="dim">Begin with a template, or paste your own file below.</p>
-    <div class="row">${templates.map((template) => button(template.Description, () => choose(template)))}</div>`;
+    <div class="row">
+      ${templates.map((template) => button(template.Description, () => choose(template)))}
+      ${button("Search the catalogue", browse)}
+    </div>`;
 }
 
 /** @param {{ stack: string, source?: RevisionFiles }} props `stack` is empty for a new one */
@@ -193,6 +197,7 @@ function Editor({ stack, source }) {
   const draft = drafts.get(key) ?? unchanged.current;
   const check = useCheck(draft);
   const [goal, setGoal] = useState(/** @type {FileProblem | undefined} */ (undefined));
+  const [isBrowsing, setBrowsing] = useState(false);
   const problems = check?.reply?.Problems ?? [];
 
   /** @type {Edit} */
@@ -202,11 +207,12 @@ function Editor({ stack, source }) {
     drafts.set(key, draft);
     redraw();
   }
-  /** @param {TemplateRow} template */
+  /** @type {import("./catalogue.js").Choose} */
   const begin = ({ Name, Files }) =>
     edit(() => {
       const files = newDraft(draft.name || Name, { Revision: 0, Files, Hidden: [], Profiles: [] });
       Object.assign(draft, files, { edits: draft.edits });
+      setBrowsing(false);
     });
   function discard() {
     drafts.delete(key);
@@ -243,6 +249,7 @@ function Editor({ stack, source }) {
     confirmPlan({ stack: draft.name.trim(), verb: "Deploy", plan, deploy });
   }
 
+  if (isBrowsing) return html`<${Catalogue} choose=${begin} close=${() => setBrowsing(false)} />`;
   const { open } = draft;
   const file = draft.files.get(open) ?? {};
   const code =
@@ -258,7 +265,7 @@ function Editor({ stack, source }) {
       ${!stack && html`<div class="pair">${nameField(bound("name"))}</div>`}
       ${!stack && swarm.Stacks.has(draft.name.trim()) && html`<p class="note">This stack exists. These files would replace it.</p>`}
       ${draft.base < (source?.Revision ?? 0) && html`<p class="note">Revision ${source?.Revision} was deployed after you began to edit. Discard loads it.</p>`}
-      ${!stack && isBlank(draft) && html`<${Templates} choose=${begin} />`}
+      ${!stack && isBlank(draft) && html`<${Templates} choose=${begin} browse=${() => setBrowsing(true)} />`}
       ${!stack && draft.files.has(".env") && html`<p class="note">Keep a copy of .env. It is never shown again, and it is removed with the stack, while the volumes stay.</p>`}
       <div class="card workbench" onDragOverCapture=${onDrop} onDropCapture=${onDrop}>
         ${fileList(draft, edit, problems)} ${code} ${verdict(check, check?.edits === draft.edits, show)}
