@@ -13,6 +13,7 @@ use skep_model::text::{count, nearest, plain};
 use skep_translate::starters::{ALL, Starter};
 
 use self::catalogue::{ORIGIN, Source};
+use crate::consent;
 use crate::context::Daemon;
 use crate::output::{self, Line};
 
@@ -65,7 +66,7 @@ impl New {
             Ok(source) => source,
             Err(error) if self.catalogue.is_some() => return Err(error),
             Err(error) => {
-                bail!("no template {name} is built in, and no swarm has a catalogue for it: {error:#}{advice}")
+                bail!("no template {name} is built in{advice}\nThe swarm's catalogue cannot be read: {error:#}")
             }
         };
         if catalogue::write(&source, name, &folder, self.domain.clone().unwrap_or_default()).await? {
@@ -92,7 +93,9 @@ impl New {
             Ok(all) if all.source.is_empty() => eprintln!("{HOW_TO_SET}"),
             Ok(_) => eprintln!("`skep new WORD` searches them."),
             // The built-in templates need no swarm.
-            Err(error) => eprintln!("No catalogue is listed: {}", plain(&format!("{error:#}"))),
+            Err(error) => consent::explain(&Vec::from_iter(
+                format!("No catalogue is listed: {error:#}").lines().map(str::to_owned),
+            )),
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use crate::output::{self, Line};
 use crate::{consent, system};
 
 pub(super) const ORIGIN: &str = "Other people write the catalogue, and skep has not tested it.";
+const WITHOUT_SWARM: &str = "A catalogue needs no swarm if you clone it, and pass its folder to --catalogue.";
 
 pub(super) enum Source {
     /// A folder of this machine.
@@ -29,7 +30,7 @@ impl Source {
     pub(super) async fn open(named: Option<&str>, daemon: &Daemon) -> anyhow::Result<Self> {
         let named = named.unwrap_or_default();
         if named.is_empty() || named.contains("://") {
-            let api = Api::signed_in(daemon).await?;
+            let api = connect(daemon).await.map_err(|error| anyhow!("{error:#}\n{WITHOUT_SWARM}"))?;
             return Ok(Self::Swarm { api, url: named.to_owned() });
         }
         ensure!(
@@ -45,7 +46,7 @@ impl Source {
             Self::Local(catalogue) => Ok(catalogue.list(search)),
             Self::Swarm { api, url } => {
                 let path = format!("/skep/catalogue{}", api::query(&[("search", search), ("source", url)]));
-                api.call_patiently("GET", &path, &()).await.map_err(explained)
+                api.call_patiently("GET", &path, &()).await
             }
         }
     }
@@ -61,19 +62,17 @@ impl Source {
                 let path = format!("/skep/catalogue/{}{}", api::escaped(name), api::query(&[("source", url)]));
                 match api.call_patiently("POST", &path, answers).await {
                     Err(error) if api::refusal(&error) == Some(StatusCode::NOT_FOUND) => Ok(None),
-                    reply => reply.map(Some).map_err(explained),
+                    reply => reply.map(Some),
                 }
             }
         }
     }
 }
 
-/// Adds the way out to an error of a swarm that cannot be asked, or is too old to have a catalogue.
-fn explained(error: anyhow::Error) -> anyhow::Error {
-    match api::refusal(&error) {
-        Some(_) => error,
-        None => anyhow!("{error:#}\nA catalogue needs no swarm if you clone it, and pass its folder to --catalogue."),
-    }
+async fn connect(daemon: &Daemon) -> anyhow::Result<Api> {
+    let api = Api::of(daemon)?;
+    api.call("GET", "/_ping", Vec::new()).await?;
+    Ok(api)
 }
 
 /// Writes the project of a template. Returns false if the catalogue has no such template.
