@@ -30,6 +30,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-translate", &["skep-compose", "skep-model"]),
     ("skep-catalogue", &["skep-compose", "skep-model"]),
     ("skep-routes", &["skep-model"]),
+    ("skep-forge", &["skep-model"]),
     ("skep-paths", &["skep-model"]),
     ("skep-traefik", &["skep-routes", "skep-compose", "skep-model"]),
     ("skep-proxy", &["skep-outbound", "skep-routes", "skep-os", "skep-model"]),
@@ -117,6 +118,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-deployer",
         &[
+            "skep-forge",
+            "skep-monitor",
             "skep-outbound",
             "skep-node",
             "skep-cluster",

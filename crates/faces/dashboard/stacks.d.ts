@@ -14,7 +14,12 @@ interface StackRow extends Record<"Revision" | "Services" | "Running" | "Desired
   PreviewOf: string;
 }
 
-type GitRow = Record<"URL" | "Branch" | "Path" | "Author" | "Commit" | "Error", string> & { IntervalSeconds: number };
+interface GitRow extends Record<"URL" | "Branch" | "Path" | "Author" | "Commit" | "Error", string> {
+  IntervalSeconds: number;
+  WaitsForCI: boolean;
+  Waiting: string;
+  StatusError: string;
+}
 
 interface StackDetail {
   Services: StackMember[];

@@ -25,6 +25,8 @@ pub(crate) fn start(state: &ServerState) {
     let following = skep_deployer::follow_branches(state.deployer().clone(), Arc::new(state.clone()));
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(following));
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_deployer::update_images(state.node().clone())));
+    let statuses = skep_deployer::send_commit_statuses(state.node().clone());
+    tokio::spawn(state.stop().clone().run_until_cancelled_owned(statuses));
 }
 
 impl Host for ServerState {

@@ -49,6 +49,9 @@ pub struct GitRequest {
     /// Time between two looks at the branch; 0 for the default of 60.
     #[serde(default)]
     pub interval_seconds: u64,
+    /// With `Watch`: a later commit is deployed only after its CI has passed.
+    #[serde(default, rename = "WaitForCI", skip_serializing_if = "std::ops::Not::not")]
+    pub wait_for_ci: bool,
     /// `USER:PASSWORD` or a token for HTTPS, or a private key for SSH followed by the host's lines of `known_hosts`.
     #[serde(default)]
     pub credentials: String,

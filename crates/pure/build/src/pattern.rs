@@ -80,9 +80,15 @@ impl Glob {
 
     /// Returns the lengths of all prefixes of `text` that match, in ascending order.
     pub(crate) fn prefixes(&self, text: &str) -> Vec<usize> {
-        let mut ends = vec![0];
+        self.walk(text).0
+    }
+
+    /// Returns [`Self::prefixes`], and whether the pattern may match a longer text that begins with `text`.
+    fn walk(&self, text: &str) -> (Vec<usize>, bool) {
+        let (mut ends, mut may_go_on) = (vec![0], false);
         for token in &self.0 {
             let Some(&first) = ends.first() else { break };
+            may_go_on |= ends.last() == Some(&text.len()) || matches!(token, Token::Anything);
             if let Token::Class { ranges, is_negated } = token {
                 let fits = |c: &char| ranges.iter().any(|range| range.contains(c)) != *is_negated;
                 ends.retain_mut(|end| text[*end..].chars().next().filter(fits).map(|c| *end += c.len_utf8()).is_some());
@@ -98,7 +104,7 @@ impl Glob {
                 ends.extend(Some(at + c.len_utf8()).filter(|end| is_reached || starts.binary_search(end).is_ok()));
             }
         }
-        ends
+        (ends, may_go_on)
     }
 
     /// Returns whether the pattern matches the path or one of its parent directories.
@@ -141,7 +147,29 @@ impl Excludes {
         !path.is_empty() && self.0.iter().rfind(|(glob, _)| glob.covers(path)).is_some_and(|(_, exception)| !exception)
     }
 
+    /// Whether an exception may include a path below an excluded folder.
+    pub fn may_include_below(&self, folder: &str) -> bool {
+        let mut later = self.0.iter().rev().take_while(|(glob, _)| !glob.covers(folder));
+        later.any(|(glob, is_exception)| *is_exception && glob.walk(&format!("{folder}/")).1)
+    }
+
     pub(crate) fn has_exceptions(&self) -> bool {
         self.0.iter().any(|(_, is_exception)| *is_exception)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_exception_for_its_paths_reaches_into_an_excluded_folder() {
+        let reaches = |text: &str| Excludes::new(&ignore_patterns(text)).may_include_below("lib/theme");
+        for text in ["lib\n!lib/theme/a.css", "*\n!*/*/a.css", "lib\n!**/a.css"] {
+            assert!(reaches(text), "{text}");
+        }
+        for text in ["lib", "*\n!src\n!*.css\n!lib/theme2/a", "!lib/theme/a.css\nlib"] {
+            assert!(!reaches(text), "{text}");
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
+use skep_model::deploys::stack::forge::CiHold;
 use skep_model::deploys::stack::git::{CommitFiles, GitSource, GitStatus};
 use skep_model::deploys::stack::previews::Preview;
 use skep_model::deploys::stack::{Origin, Stack};
@@ -12,6 +13,8 @@ use skep_store::View;
 
 /// Least time between two looks at one branch, however often its webhook is called.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// Longest time between two looks while a commit waits for CI. A webhook usually reports only the push.
+const MAX_PAUSE_FOR_CI: Duration = Duration::from_secs(30);
 const FIRST_BACKOFF: Duration = Duration::from_secs(5);
 const LONGEST_BACKOFF: Duration = Duration::from_mins(15);
 /// Limit of a stored reason, in characters.
@@ -21,7 +24,13 @@ const MAX_REASON: usize = 600;
 /// new leader looks at once. A stack that is being removed is left out.
 pub fn schedule<'a>(view: &'a View, looked: &BTreeMap<String, Timestamp>, now: Timestamp) -> Vec<(&'a str, Timestamp)> {
     let times = view.all::<GitSource>().filter(|source| followed(view, source.name).is_some()).map(|source| {
-        let pause = if source.status.is_asked { MIN_PAUSE } else { source.spec.interval };
+        let pause = if source.status.is_asked {
+            MIN_PAUSE
+        } else if source.status.hold.is_some() {
+            source.spec.interval.min(MAX_PAUSE_FOR_CI)
+        } else {
+            source.spec.interval
+        };
         // A clock that was set back must not stop the looks.
         let last = looked.get(source.name).filter(|last| **last <= now);
         (source.name, last.map_or(now, |last| last.plus(pause)))
@@ -56,6 +65,8 @@ pub enum Look {
     Postponed { commit: String, reason: String },
     /// The branch is at a postponed commit whose pause is not over.
     Waiting,
+    /// The commit waits for its CI, so the next look asks the forge again.
+    Held(CiHold),
 }
 
 /// The pause before a postponed commit is tried again. It grows, because a try may build images.
@@ -76,7 +87,7 @@ impl Backoff {
                 Some(Self { commit: commit.clone(), failed_at: now, pause })
             }
             Look::Waiting | Look::Failed { .. } => last,
-            Look::Unchanged | Look::Accepted { .. } | Look::Superseded | Look::Refused { .. } => None,
+            Look::Unchanged | Look::Accepted { .. } | Look::Superseded | Look::Refused { .. } | Look::Held(_) => None,
         }
     }
 
@@ -113,11 +124,20 @@ pub fn settle(view: &View, stack: &str, head: &str) -> Option<Look> {
 pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
     let cut = |reason: &str| format!("{reason:.MAX_REASON$}");
     let without_digits = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
-    let old = &GitStatus { building: String::new(), ..old.clone() };
+    let is_tried_again = match look {
+        Look::Waiting | Look::Failed { .. } => true,
+        Look::Postponed { commit, .. } => *commit == old.trying,
+        Look::Refused { .. } => old.is_asked,
+        Look::Unchanged | Look::Accepted { .. } | Look::Superseded | Look::Held(_) => false,
+    };
+    let trying = if is_tried_again { old.trying.clone() } else { String::new() };
+    let hold = if matches!(look, Look::Failed { .. }) { old.hold.clone() } else { None };
+    let old = &GitStatus { building: String::new(), trying, hold, ..old.clone() };
     let read = GitStatus { error: String::new(), ..old.clone() };
     match look {
         Look::Unchanged => read,
         Look::Waiting => old.clone(),
+        Look::Held(hold) => GitStatus { hold: Some(CiHold { reason: cut(&hold.reason), ..hold.clone() }), ..read },
         Look::Accepted { commit, files } => {
             GitStatus { commit: commit.clone(), refusal: String::new(), files: *files, ..read }
         }
@@ -180,6 +200,7 @@ mod tests {
             interval: Duration::from_secs(60),
             identity: GitIdentity::Owner,
             webhook_secret: Default::default(),
+            waits_for_ci: false,
         };
         resources.push(Resource::with_status("shop", source, status));
         let mut store = Store::new();
@@ -229,6 +250,27 @@ mod tests {
         };
         let times = [next(false, None), next(false, Some(90)), next(true, Some(100)), next(false, Some(999))];
         assert_eq!(times, [100, 150, 101, 100].map(Timestamp::from_secs));
+    }
+
+    #[test]
+    fn a_held_commit_stays_untried_and_its_ci_is_asked_for_more_often_than_the_branch() {
+        let hold =
+            CiHold { commit: "b".into(), reason: "its CI has failed".into(), since: Timestamp::ZERO, is_stuck: true };
+        let held = status_after(&GitStatus { commit: "a".into(), ..GitStatus::default() }, &Look::Held(hold));
+        assert_eq!(held.problem(), "Commit b waits, because its CI has failed.");
+        let store = store(&["a"], held.clone());
+        assert_eq!(settle(store.read(), "shop", "b"), None);
+        let looked = BTreeMap::from([("shop".to_owned(), Timestamp::from_secs(90))]);
+        assert_eq!(schedule(store.read(), &looked, Timestamp::from_secs(100))[0].1, Timestamp::from_secs(120));
+        assert_eq!(status_after(&held, &Look::Unchanged).problem(), "", "the branch was reset");
+    }
+
+    #[test]
+    fn a_postponed_commit_is_still_being_tried_and_a_superseded_one_is_not() {
+        let trying = GitStatus { trying: "b".into(), ..GitStatus::default() };
+        let postponed = |commit: &str| Look::Postponed { commit: commit.into(), reason: "no image".into() };
+        let looks = [postponed("b"), Look::Waiting, postponed("c"), Look::Superseded];
+        assert_eq!(looks.map(|look| status_after(&trying, &look).trying), ["b", "b", "", ""]);
     }
 
     #[test]

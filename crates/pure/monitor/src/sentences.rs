@@ -55,6 +55,7 @@ fn of_stack(state: &str, revision: &str, reason: &str) -> (String, Tone) {
         "removing" => ("is being removed".to_owned(), Tone::Busy),
         "following" => ("follows its branch".to_owned(), Tone::Good),
         "behind" => (format!("is behind its branch. {reason}"), Tone::Warning),
+        "waiting" => (format!("has a new commit. {reason}"), Tone::Busy),
         "unfollowed" => ("no longer follows a branch".to_owned(), Tone::Idle),
         _ => ("was updated".to_owned(), Tone::Idle),
     }

@@ -161,6 +161,9 @@ fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
         commit: source.status.commit.clone(),
         building: source.status.building.clone(),
         error: source.status.problem(),
+        waits_for_ci: source.spec.waits_for_ci,
+        waiting: source.status.waiting(),
+        status_error: source.status.send_error.clone(),
     }
 }
 
@@ -198,6 +201,8 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
     };
     let branch =
         git.filter(|git| !git.error.is_empty()).map(|git| health(HealthState::Behind, Tone::Warning, &git.error));
+    let ci =
+        git.filter(|git| !git.waiting.is_empty()).map(|git| health(HealthState::Waiting, Tone::Busy, &git.waiting));
     let build = git.filter(|git| !git.building.is_empty()).map(|git| {
         let commit = skep_model::deploys::stack::git::short(&git.building);
         health(
@@ -228,9 +233,16 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
         )
     });
     // The last of equally bad states wins.
-    [Some(of_services), by_hand.filter(|_| members.iter().any(|(_, row)| row.running > 0)), build, branch, last_deploy]
-        .into_iter()
-        .flatten()
-        .max_by_key(|state| state.tone)
-        .unwrap_or_default()
+    [
+        Some(of_services),
+        by_hand.filter(|_| members.iter().any(|(_, row)| row.running > 0)),
+        ci,
+        build,
+        branch,
+        last_deploy,
+    ]
+    .into_iter()
+    .flatten()
+    .max_by_key(|state| state.tone)
+    .unwrap_or_default()
 }

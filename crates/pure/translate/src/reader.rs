@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_compose::{Entry, FileError, Files, Kind, Tracking, follow_links, path};
 use skep_model::containers::shipped::FileOwner;
+use skep_model::deploys::stack::forge::COMMIT_VARIABLE;
 
 use crate::bundle::{BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, STANDARD_INPUT};
 
@@ -19,6 +20,8 @@ pub struct Confinement {
     pub root: String,
     /// The only variables. [`Files::variable`] is never called.
     pub variables: BTreeMap<String, String>,
+    /// The value of `SKEP_COMMIT`. Unlike `variables`, it reaches only the services that name it.
+    pub commit: Option<String>,
 }
 
 pub(crate) struct Reader<'a> {
@@ -214,6 +217,7 @@ impl Files for Reader<'_> {
     fn variable(&self, name: &str) -> Option<String> {
         self.asked.borrow_mut().insert(name.to_owned());
         let value = match self.confinement {
+            Some(Confinement { commit: Some(commit), .. }) if name == COMMIT_VARIABLE => Some(commit.clone()),
             Some(confinement) => confinement.variables.get(name).cloned(),
             None => self.files.variable(name),
         }?;

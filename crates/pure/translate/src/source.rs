@@ -16,6 +16,7 @@ use skep_model::containers::secret::SecretBytes;
 use skep_model::containers::shipped::{Archive, Entry, FileTree};
 use skep_model::data::seed::SINGLE_FILE;
 use skep_model::data::volume::mounts;
+use skep_model::deploys::stack::forge::COMMIT_VARIABLE;
 use skep_model::deploys::stack::request::ArchiveRequest;
 use skep_model::deploys::stack::tree::{Tree, TreeRequest};
 use skep_model::deploys::stack::{Origin, Revision, Source};
@@ -217,7 +218,7 @@ pub fn local_variables(source: &Source) -> BTreeMap<String, LocalVariable> {
             }
         }
     }
-    all.retain(|name, _| !name.starts_with("COMPOSE_"));
+    all.retain(|name, _| !name.starts_with("COMPOSE_") && name != COMMIT_VARIABLE);
     all
 }
 

@@ -1,12 +1,16 @@
 //! The files of a fetched commit, read from git's objects. They appear below [`ROOT`] in a file system that has nothing
 //! else, so no path or link can lead to a file of the host.
+//!
+//! Submodules and the files of Git LFS are added by `completion`. Until then, reading them is an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::sync::Mutex;
 
 use skep_compose::{Entry, FileError, Files, Kind, Tracking, follow_links, path};
+use skep_forge::lfs::{POINTER_BYTES, Pointer};
 use skep_model::data::seed::Fingerprint;
 use skep_model::deploys::stack::git::CommitFiles;
 use skep_node::NodeError;
@@ -33,6 +37,27 @@ pub(crate) struct Object {
     pub(crate) kind: ObjectKind,
     pub(crate) size: u64,
     id: String,
+    /// Index into [`Commit::repositories`].
+    repository: usize,
+    /// The downloaded file that has replaced a pointer of Git LFS.
+    lfs_file: Option<PathBuf>,
+}
+
+/// The stack's repository, or a submodule.
+pub(crate) struct Repository {
+    /// Absolute path of its folder.
+    pub(crate) root: String,
+    /// `git cat-file --batch`, which answers an object's id with its content.
+    reader: Mutex<Child>,
+    pub(crate) remote: Remote,
+}
+
+/// The parts of a commit that were asked for, and have not been fetched.
+#[derive(Default, PartialEq)]
+pub(crate) struct Missing {
+    pub(crate) submodules: BTreeSet<String>,
+    /// By the index of their repository, and their path.
+    pub(crate) lfs_files: BTreeMap<usize, BTreeMap<String, Pointer>>,
 }
 
 pub(crate) struct Commit {
@@ -44,27 +69,129 @@ pub(crate) struct Commit {
     all_files: Fingerprint,
     /// A line for each file and each list of a folder that the stack depends on.
     used: Mutex<BTreeSet<String>>,
-    /// `git cat-file --batch`, which answers an object's id with its content.
-    reader: Mutex<Child>,
-    _remote: Remote,
+    repositories: Vec<Repository>,
+    /// The sizes of all files together.
+    bytes: u64,
+    /// It is set only during [`Self::note_missing`].
+    missing: Mutex<Option<Missing>>,
 }
 
-impl Drop for Commit {
+impl Drop for Repository {
     fn drop(&mut self) {
         let mut reader = locked(&self.reader);
         let _ = reader.kill().and_then(|()| reader.wait());
     }
 }
 
+impl Repository {
+    /// Returns the place for a download from Git LFS.
+    pub(crate) fn lfs_file(&self, pointer: &Pointer) -> PathBuf {
+        self.remote.folder.path().join(format!("lfs-{}-{}", pointer.oid, pointer.size))
+    }
+}
+
+impl Object {
+    fn folder() -> Self {
+        Self { kind: ObjectKind::Folder, size: 0, id: String::new(), repository: 0, lfs_file: None }
+    }
+}
+
 impl Commit {
     pub(crate) async fn fetch(remote: Remote, head: &Head) -> Result<Self, GitError> {
         let Fetched { hash, subject, listing } = remote.fetch(head).await?;
-        let objects = parse(&String::from_utf8_lossy(&listing)).map_err(NodeError::BadRequest)?;
+        let mut commit = Self {
+            hash,
+            subject,
+            objects: BTreeMap::from([("/".to_owned(), Object::folder())]),
+            all_files: Fingerprint::of(b'f', &listing),
+            used: Mutex::default(),
+            repositories: Vec::new(),
+            bytes: 0,
+            missing: Mutex::default(),
+        };
+        commit.add_repository(ROOT, remote, &listing).map_err(NodeError::BadRequest)?;
+        Ok(commit)
+    }
+
+    /// Puts the files of a fetched repository into the folder `root`.
+    pub(crate) fn add_repository(&mut self, root: &str, remote: Remote, listing: &[u8]) -> Result<(), String> {
+        let objects = parse(&String::from_utf8_lossy(listing), root, self.repositories.len())?;
+        let bytes = objects.values().map(|object| object.size).sum();
+        self.objects.extend(objects);
+        self.reserve(bytes)?;
         let mut command = remote.command(&["cat-file", "--batch"]);
         let reader = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-        let reader = Mutex::new(reader.map_err(NodeError::file("run", "git"))?);
-        let all_files = Fingerprint::of(b'f', &listing);
-        Ok(Self { hash, subject, objects, all_files, used: Mutex::default(), reader, _remote: remote })
+        let reader = Mutex::new(reader.map_err(|error| format!("cannot run git: {error}"))?);
+        self.repositories.push(Repository { root: root.to_owned(), reader, remote });
+        Ok(())
+    }
+
+    /// Counts further bytes towards the limits of a commit.
+    pub(crate) fn reserve(&mut self, bytes: u64) -> Result<(), String> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        check_size(self.objects.len(), self.bytes)
+    }
+
+    pub(crate) fn repository(&self, index: usize) -> &Repository {
+        &self.repositories[index]
+    }
+
+    pub(crate) fn submodule_count(&self) -> usize {
+        self.repositories.len() - 1
+    }
+
+    /// Returns the repository that has a submodule, and the submodule's commit.
+    pub(crate) fn submodule(&self, path: &str) -> Option<(&Repository, &str)> {
+        self.objects.get(path).map(|object| (self.repository(object.repository), object.id.as_str()))
+    }
+
+    /// Turns a submodule into an empty folder.
+    pub(crate) fn leave_empty(&mut self, path: &str) {
+        self.objects.insert(path.to_owned(), Object::folder());
+    }
+
+    /// The file has been downloaded to its [`Repository::lfs_file`].
+    pub(crate) fn replace_pointer(&mut self, path: &str, pointer: &Pointer) {
+        if let Some(object) = self.objects.get_mut(path) {
+            object.lfs_file = Some(self.repositories[object.repository].lfs_file(pointer));
+            object.size = pointer.size;
+        }
+    }
+
+    /// Returns the settings in a file such as `.gitmodules`; none if the repository has no such file.
+    pub(crate) async fn settings(&self, repository: &Repository, name: &str) -> Result<String, String> {
+        let Some(file) = self.objects.get(&path::join(&repository.root, name)) else { return Ok(String::new()) };
+        let listing = repository.remote.settings(&file.id).await.map_err(|_| format!("{name} is invalid"))?;
+        Ok(String::from_utf8_lossy(&listing).into_owned())
+    }
+
+    /// Runs `load`, and returns the parts that it has missed. Those read as empty, so that one load finds many of them.
+    /// The result of `load` is valid only if it has missed nothing.
+    pub(crate) fn note_missing<T>(&self, load: &dyn Fn(&Self) -> T) -> (T, Missing) {
+        locked(&self.used).clear();
+        *locked(&self.missing) = Some(Missing::default());
+        let result = load(self);
+        (result, locked(&self.missing).take().unwrap_or_default())
+    }
+
+    /// Returns false for a submodule or a pointer of Git LFS during [`Self::note_missing`], and an error otherwise.
+    pub(crate) fn is_fetched(&self, path: &str, object: &Object) -> Result<bool, String> {
+        let pointer = self.pointer(object)?;
+        if pointer.is_none() && object.kind != ObjectKind::Submodule {
+            return Ok(true);
+        }
+        let mut missing = locked(&self.missing);
+        let missing = missing.as_mut().ok_or("it is a submodule or a file of Git LFS, and has not been fetched")?;
+        match pointer {
+            Some(pointer) => _ = missing.lfs_files.entry(object.repository).or_default().insert(path.into(), pointer),
+            None => _ = missing.submodules.insert(path.to_owned()),
+        }
+        Ok(false)
+    }
+
+    /// Records that the stack depends on the commit's hash, so that every commit changes it.
+    pub(crate) fn note_use_of_hash(&self) {
+        locked(&self.used).insert(self.hash.clone());
     }
 
     /// Records that the stack depends on an object. A folder's id is left out, because it changes with any file below.
@@ -102,7 +229,10 @@ impl Commit {
         object: &Object,
         consume: &mut dyn FnMut(&mut dyn Read) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut reader = locked(&self.reader);
+        if let Some(file) = &object.lfs_file {
+            return consume(&mut std::fs::File::open(file)?);
+        }
+        let mut reader = locked(&self.repository(object.repository).reader);
         let Child { stdin: Some(requests), stdout: Some(answers), .. } = &mut *reader else {
             return Err(io::ErrorKind::BrokenPipe.into());
         };
@@ -127,11 +257,13 @@ impl Commit {
         read.map(|()| bytes).map_err(|error| FileError::Other(error.to_string()))
     }
 
-    /// Whether the file only stands for one in Git LFS.
-    pub(crate) fn is_lfs_pointer(&self, object: &Object) -> bool {
-        const POINTER_BYTES: std::ops::Range<u64> = 120..400;
-        let is_pointer = |content: Vec<u8>| content.starts_with(b"version https://git-lfs.github.com/spec/");
-        POINTER_BYTES.contains(&object.size) && self.content(object, POINTER_BYTES.end).is_ok_and(is_pointer)
+    /// Returns the pointer if the file only stands for one in Git LFS.
+    fn pointer(&self, object: &Object) -> Result<Option<Pointer>, String> {
+        let is_file_of_git = matches!(object.kind, ObjectKind::File { .. }) && object.lfs_file.is_none();
+        if !is_file_of_git || !POINTER_BYTES.contains(&object.size) {
+            return Ok(None);
+        }
+        Pointer::parse(&self.content(object, POINTER_BYTES.end).map_err(|error| error.to_string())?)
     }
 
     pub(crate) fn link_target(&self, link: &Object) -> Result<String, FileError> {
@@ -147,9 +279,15 @@ impl Commit {
     }
 }
 
-fn parse(listing: &str) -> Result<BTreeMap<String, Object>, String> {
-    let folder = || Object { kind: ObjectKind::Folder, size: 0, id: String::new() };
-    let mut objects = BTreeMap::from([("/".to_owned(), folder()), (ROOT.to_owned(), folder())]);
+fn check_size(entries: usize, bytes: u64) -> Result<(), String> {
+    if entries > MAX_ENTRIES || bytes > MAX_BYTES {
+        return Err(format!("the commit has more than {MAX_ENTRIES} files or {} GiB", MAX_BYTES >> 30));
+    }
+    Ok(())
+}
+
+fn parse(listing: &str, root: &str, repository: usize) -> Result<BTreeMap<String, Object>, String> {
+    let mut objects = BTreeMap::from([(root.to_owned(), Object::folder())]);
     let mut bytes = 0_u64;
     for line in listing.split_terminator('\0') {
         let (facts, name) = line.split_once('\t').unwrap_or((line, ""));
@@ -162,29 +300,27 @@ fn parse(listing: &str) -> Result<BTreeMap<String, Object>, String> {
             _ => ObjectKind::File { is_executable: mode == "100755" },
         };
         // A folder has `-` for its size.
-        let object = Object { kind, size: size.parse().unwrap_or(0), id: id.to_owned() };
+        let object = Object { kind, size: size.parse().unwrap_or(0), id: id.to_owned(), repository, lfs_file: None };
         bytes = bytes.saturating_add(object.size);
-        let whole = format!("{ROOT}/{name}");
+        let whole = format!("{root}/{name}");
         if path::clean(&whole) != whole || objects.insert(whole, object).is_some() {
             return Err(invalid());
         }
-        if objects.len() > MAX_ENTRIES || bytes > MAX_BYTES {
-            return Err(format!("the commit has more than {MAX_ENTRIES} files or {} GiB", MAX_BYTES >> 30));
-        }
+        check_size(objects.len(), bytes)?;
     }
     Ok(objects)
 }
 
-pub(crate) const LFS_POINTER: &str =
-    "it is in Git LFS, whose files are not fetched: commit the file itself, or deploy from a clone";
-pub(crate) const SUBMODULE: &str = "it is a git submodule, and those are not fetched";
-
 impl Files for Commit {
     fn read(&self, path: &str, limit: u64) -> Result<Vec<u8>, FileError> {
-        match follow_links(self, path)? {
-            (real, _) if self.is_lfs_pointer(self.object(&real)?) => Err(FileError::Other(LFS_POINTER.to_owned())),
-            (real, Entry { kind: Kind::File, .. }) => self.content(self.object(&real)?, limit),
-            _ => Err(FileError::Other("is a directory".to_owned())),
+        let (real, Entry { kind: Kind::File, .. }) = follow_links(self, path)? else {
+            return Err(FileError::Other("is a directory".to_owned()));
+        };
+        let object = self.object(&real)?;
+        if self.is_fetched(&real, object).map_err(FileError::Other)? {
+            self.content(object, limit)
+        } else {
+            Ok(Vec::new())
         }
     }
 
@@ -195,7 +331,9 @@ impl Files for Commit {
             ObjectKind::File { is_executable } => (Kind::File, if is_executable { 0o755 } else { 0o644 }),
             ObjectKind::Folder => (Kind::Folder, 0o755),
             ObjectKind::Link => (Kind::Link(self.link_target(object)?), 0o777),
-            ObjectKind::Submodule => return Err(FileError::Other(SUBMODULE.to_owned())),
+            ObjectKind::Submodule => {
+                self.is_fetched(path, object).map(|_| (Kind::Folder, 0o755)).map_err(FileError::Other)?
+            }
         };
         Ok(Entry { kind, mode, size: object.size })
     }
@@ -266,9 +404,9 @@ pub(crate) mod tests {
     #[test]
     fn a_listing_with_an_odd_name_or_too_many_bytes_is_refused() {
         let file = |name: &str, size: u64| format!("100644 blob 1 {size}\t{name}\0");
-        assert!(parse(&(file("a", 1) + &file("b c", MAX_BYTES - 1))).is_ok());
+        assert!(parse(&(file("a", 1) + &file("b c", MAX_BYTES - 1)), ROOT, 0).is_ok());
         for listing in [file("../a", 1), file("a", 1).repeat(2), file("a", MAX_BYTES + 1)] {
-            assert!(parse(&listing).is_err(), "{listing}");
+            assert!(parse(&listing, ROOT, 0).is_err(), "{listing}");
         }
     }
 
@@ -277,6 +415,6 @@ pub(crate) mod tests {
         let repository =
             repository("printf 'version https://git-lfs.github.com/spec/v1\noid sha256:%064d\nsize 9\n' 0 >logo");
         let commit = fetch(repository.path(), "").await.unwrap();
-        assert_eq!(commit.read("/repository/logo", 999), Err(FileError::Other(LFS_POINTER.into())));
+        assert!(commit.read("/repository/logo", 999).unwrap_err().to_string().ends_with("has not been fetched"));
     }
 }

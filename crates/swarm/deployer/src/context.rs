@@ -10,7 +10,7 @@ use skep_compose::{FileError, Files, follow_links};
 use skep_translate::UploadPart;
 use tar::{Builder, EntryType, Header};
 
-use crate::commit::{Commit, LFS_POINTER, ObjectKind, SUBMODULE};
+use crate::commit::{Commit, ObjectKind};
 
 /// Size limit of a Dockerfile or an ignore file, as the builder has it.
 const MAX_TEXT_BYTES: u64 = 16 << 20;
@@ -49,19 +49,15 @@ impl Part {
         let (path, _) = follow_links(commit, &folder).map_err(|error| format!("cannot read {folder}: {error}"))?;
         let text = first_text(commit, &ignore_files)?.unwrap_or_default();
         let ignored = Excludes::new(&ignore_patterns(&format!("{}\n{always_ignored}", decode(&text))));
-        // The build would silently lack its files.
-        let submodule =
-            commit.below(&path).find(|(name, object)| object.kind == ObjectKind::Submodule && !ignored.covers(name));
-        if let Some((name, _)) = submodule {
-            return Err(format!("the context has {name}; {SUBMODULE}"));
-        }
-        if let Some((name, _)) =
-            commit.below(&path).find(|(name, object)| !ignored.covers(name) && commit.is_lfs_pointer(object))
-        {
-            return Err(format!("the context has {name}, unless .dockerignore names it; {LFS_POINTER}"));
-        }
-        for (name, object) in commit.below(&path).filter(|(name, _)| !ignored.covers(name)) {
-            commit.note_use(&format!("{path}/{name}"), object);
+        for (name, object) in commit.below(&path) {
+            // An exception in the ignore file may include a file of an excluded submodule.
+            let is_searched = object.kind == ObjectKind::Submodule && ignored.may_include_below(name);
+            if ignored.covers(name) && !is_searched {
+                continue;
+            }
+            let whole = format!("{path}/{name}");
+            commit.is_fetched(&whole, object).map_err(|reason| format!("the context has {name}, and {reason}"))?;
+            commit.note_use(&whole, object);
         }
         Ok(Self::Folder { path, ignored })
     }

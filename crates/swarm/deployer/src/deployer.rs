@@ -16,6 +16,7 @@ use skep_model::containers::reference::Reference;
 use skep_model::containers::secret::SecretBytes;
 use skep_model::data::volume::{HostVolumes, Volume};
 use skep_model::deploys::stack::Origin;
+use skep_model::deploys::stack::forge::COMMIT_VARIABLE;
 use skep_model::deploys::stack::git::{CommitFiles, DeployOptions, GitDeployRequest, GitSource};
 use skep_model::services::task::Placement;
 use skep_model::worker::images::BuildHost;
@@ -29,7 +30,9 @@ use tokio::sync::{OnceCell, Semaphore, watch};
 use crate::builds::Messages;
 use crate::catalogue::Catalogues;
 use crate::commit::{Commit, ROOT};
+use crate::completion::Completion;
 use crate::git::{GitError, Head, Remote};
+use crate::http::Roles;
 use crate::{boxed, builds};
 
 /// Number of fetches at a time on one manager.
@@ -94,6 +97,10 @@ pub(crate) struct Loaded {
 impl Loaded {
     pub(crate) fn has_builds(&self) -> bool {
         !self.translation.builds.is_empty()
+    }
+
+    pub(crate) fn hash(&self) -> &str {
+        &self.commit.hash
     }
 }
 
@@ -239,15 +246,13 @@ impl Deployer {
         requested: &GitDeployRequest,
         mut registries: Vec<String>,
     ) -> Result<Vec<String>, NodeError> {
-        let view = self.node.view()?;
+        self.node.view()?;
         let remote = self.remote(author, stack, requested).await?;
         let head = remote.head().await?;
         self.hurry_followed_build(stack).await;
         let _turn = self.turn(stack).await;
-        let _permit = self.fetches.acquire().await;
-        let (commit, stack, requested) = (Commit::fetch(remote, &head).await?, stack.to_owned(), requested.clone());
+        let Loaded { commit, translation, .. } = self.load_commit(stack, requested, remote, &head).await?;
         blocking(move || {
-            let (_, translation) = collect(&view, &commit, stack, &requested).map_err(refused)?;
             let images = translation.requested.services.values().flat_map(|service| service.spec.task.named_images());
             let pulled = BTreeSet::from_iter(images.filter_map(|image| Some(image.parse::<Reference>().ok()?.domain)));
             let is_base = |registry: &str, build: &skep_translate::Build| {
@@ -313,17 +318,23 @@ impl Deployer {
         remote: Remote,
         head: &Head,
     ) -> Result<Loaded, GitError> {
-        let commit = {
-            let _permit = self.fetches.acquire().await;
-            Arc::new(Commit::fetch(remote, head).await?)
+        let _permit = self.fetches.acquire().await;
+        let view = self.node.view()?;
+        let [elsewhere, _] = roles_of_commit(&view, stack, &remote.role);
+        let roles = Roles { on_own_server: remote.role.clone(), elsewhere };
+        let completion = Completion { folder: &self.folder, requested, roles };
+        let (stack, requested) = (stack.to_owned(), requested.clone());
+        let load = move |commit: &Commit| {
+            let (bundle, translation) = collect(&view, commit, stack.clone(), &requested)?;
+            translation.builds.iter().for_each(|build| builds::note_files(commit, build));
+            if bundle.variables.contains_key(COMMIT_VARIABLE) {
+                commit.note_use_of_hash();
+            }
+            Ok((bundle, translation))
         };
-        let (view, stack, requested) = (self.node.view()?, stack.to_owned(), requested.clone());
-        let loaded = blocking(move || {
-            let (bundle, translation) = collect(&view, &commit, stack, &requested)?;
-            translation.builds.iter().for_each(|build| builds::note_files(&commit, build));
-            Ok(Loaded { files: commit.files(), commit, bundle, translation })
-        });
-        Ok(loaded.await.map_err(refused)?)
+        let (commit, loaded) = completion.load(Commit::fetch(remote, head).await?, load).await?;
+        let (bundle, translation) = loaded.map_err(refused)?;
+        Ok(Loaded { files: commit.files(), commit: Arc::new(commit), bundle, translation })
     }
 
     /// Builds the images of a commit. The caller has the stack's turn.
@@ -440,6 +451,6 @@ fn collect(
     };
     let variables =
         load_variables(&MemoryFiles::new().with_file(ENV_FILE, &requested.env_file.0), &[ENV_FILE.to_owned()])?;
-    let confinement = Some(Confinement { root: ROOT.to_owned(), variables });
+    let confinement = Some(Confinement { root: ROOT.to_owned(), variables, commit: Some(commit.hash.clone()) });
     skep_translate::collect(commit, &Request { options, confinement, stack_variables, preview, ..Request::default() })
 }

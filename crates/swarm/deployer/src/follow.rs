@@ -20,6 +20,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::boxed;
 use crate::deployer::{Author, Deployer, Host, Purpose};
+use crate::forge::ci_hold;
 use crate::git::GitError;
 use crate::git_status::update;
 
@@ -148,7 +149,7 @@ async fn look_and_record(
             Look::Postponed { commit, reason } => {
                 tracing::warn!(stack, commit, reason, "will try a commit of the followed branch again")
             }
-            Look::Unchanged | Look::Waiting => {}
+            Look::Unchanged | Look::Waiting | Look::Held(_) => {}
         }
         backoff = Backoff::after(backoff.take(), &result, now());
         update(node, &stack, &source, &|old| status_after(old, &result)).await
@@ -192,6 +193,13 @@ async fn look(
     if backoff.is_some_and(|backoff| backoff.holds_back(&head.commit, now())) {
         return Ok(Look::Waiting);
     }
+    let held = node.view()?.get::<GitSource>(stack).and_then(|stored| stored.status.hold.clone());
+    // A commit that is known to wait is not fetched again.
+    if held.as_ref().is_some_and(|held| held.commit == head.commit)
+        && let Some(hold) = ci_hold(&before.caller.role, &source.requested, &head.commit, held.as_ref()).await
+    {
+        return Ok(Look::Held(hold));
+    }
     let _turn = deployer.turn(stack).await;
     let loaded = match deployer.load_commit(stack, &source.requested, remote, &head).await {
         Ok(loaded) => loaded,
@@ -204,8 +212,22 @@ async fn look(
     if deployed.is_some_and(|deployed| used.changes_only_others(deployed)) {
         return Ok(Look::Accepted { commit: head.commit, files });
     }
-    if loaded.has_builds() && view.format() >= Format::FOURTH {
-        update(node, stack, source, &|old| GitStatus { building: head.commit.clone(), ..old.clone() }).await?;
+    // The fetched commit is a later one than `head` if the branch has just moved.
+    let trying = loaded.hash().to_owned();
+    if source.waits_for_ci
+        && let Some(hold) = ci_hold(&before.caller.role, &source.requested, &trying, held.as_ref()).await
+    {
+        return Ok(Look::Held(hold));
+    }
+    if view.format() >= Format::FOURTH {
+        let building = if loaded.has_builds() { head.commit.clone() } else { String::new() };
+        let begun = |old: &GitStatus| GitStatus {
+            building: building.clone(),
+            trying: trying.clone(),
+            hold: None,
+            ..old.clone()
+        };
+        update(node, stack, source, &begun).await?;
     }
     let prepared = tokio::select! {
         prepared = deployer.prepare_commit(host, &before, stack, &source.requested, loaded, Purpose::Deploy) => prepared,

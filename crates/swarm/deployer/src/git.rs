@@ -88,6 +88,12 @@ pub(crate) struct Head {
     pub(crate) commit: String,
 }
 
+impl Head {
+    pub(crate) fn pinned(commit: &str) -> Self {
+        Self { reference: commit.to_owned(), commit: commit.to_lowercase() }
+    }
+}
+
 /// A commit whose objects are in the [`Remote`]'s folder.
 pub(crate) struct Fetched {
     pub(crate) hash: String,
@@ -98,8 +104,10 @@ pub(crate) struct Fetched {
 
 /// A repository with its credentials. Dropping it deletes all that was fetched.
 pub(crate) struct Remote {
-    address: GitAddress,
-    folder: TempDir,
+    pub(crate) address: GitAddress,
+    /// The role in which the address was checked.
+    pub(crate) role: Role,
+    pub(crate) folder: TempDir,
     environment: Vec<(String, String)>,
     /// Forms of the credentials that an error must not quote. A server may send them back.
     private: Vec<String>,
@@ -159,12 +167,18 @@ impl Remote {
             environment.push((format!("GIT_CONFIG_KEY_{number}"), key.to_owned()));
             environment.push((format!("GIT_CONFIG_VALUE_{number}"), value));
         }
-        Ok(Self { address: requested.address.clone(), folder, environment, private })
+        Ok(Self { address: requested.address.clone(), role: role.clone(), folder, environment, private })
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new("git");
-        command.args(arguments).current_dir(self.folder.path()).process_group(0);
+        let mut command = self.program("git");
+        command.args(arguments);
+        command
+    }
+
+    fn program(&self, name: &str) -> Command {
+        let mut command = Command::new(name);
+        command.current_dir(self.folder.path()).process_group(0);
         command.env_clear().envs(ENVIRONMENT).envs(self.environment.iter().cloned());
         command
     }
@@ -179,10 +193,26 @@ impl Remote {
         patiently(PATIENCE, is_busy, || self.run(arguments, limit)).await
     }
 
-    /// Returns the command's output.
+    /// Returns the settings in a file of the fetched commit, as `git config --null --list` prints them.
+    pub(crate) async fn settings(&self, blob: &str) -> Result<Vec<u8>, GitError> {
+        self.run(&["config", "--null", "--list", "--no-includes", "--blob", blob], LOOK_TIMEOUT).await
+    }
+
+    /// Runs `ssh` with the options and the key that git uses.
+    pub(crate) async fn run_ssh(&self, arguments: &[String]) -> Result<Vec<u8>, GitError> {
+        let mut command = self.program("sh");
+        command.args(["-c", r#"exec $GIT_SSH_COMMAND "$@""#, "ssh"]).args(arguments);
+        self.output("ssh", command, LOOK_TIMEOUT).await
+    }
+
     async fn run(&self, arguments: &[&str], limit: Duration) -> Result<Vec<u8>, GitError> {
-        let failed = |reason: &str| GitError::Unreadable(format!("git {} failed: {reason}", arguments[0]));
-        let mut command = tokio::process::Command::from(self.command(arguments));
+        self.output(&format!("git {}", arguments[0]), self.command(arguments), limit).await
+    }
+
+    /// `name` stands for the command in errors.
+    async fn output(&self, name: &str, command: Command, limit: Duration) -> Result<Vec<u8>, GitError> {
+        let failed = |reason: &str| GitError::Unreadable(format!("{name} failed: {reason}"));
+        let mut command = tokio::process::Command::from(command);
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = child.map_err(|error| failed(&format!("{error}: install git on every manager")))?;
         let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
@@ -193,9 +223,8 @@ impl Remote {
             Ok::<_, io::Error>((child.wait().await?, output, errors))
         };
         let ended = tokio::time::timeout(limit, ended).await;
-        let ended = ended.map_err(|_| {
-            GitError::Slow(format!("git {} failed: it did not end within {}", arguments[0], in_words(limit)))
-        })?;
+        let ended =
+            ended.map_err(|_| GitError::Slow(format!("{name} failed: it did not end within {}", in_words(limit))))?;
         let (status, output, errors) = ended.map_err(|error| failed(&error.to_string()))?;
         group.0.take();
         if status.success() {
@@ -209,7 +238,7 @@ impl Remote {
     pub(crate) async fn head(&self) -> Result<Head, GitError> {
         let GitAddress { url, branch, .. } = &self.address;
         if is_hash(branch) {
-            return Ok(Head { reference: branch.clone(), commit: branch.to_lowercase() });
+            return Ok(Head::pinned(branch));
         }
         let names = match branch.as_str() {
             "" => vec!["HEAD".to_owned()],
@@ -272,7 +301,7 @@ impl Remote {
 
 /// Returns the addresses of a server to which an operator may connect. There are none for an admin, who may use any,
 /// and for a name that only the daemon's proxy resolves.
-async fn checked_addresses(role: &Role, transport: Transport, host: &str) -> Result<Vec<String>, NodeError> {
+pub(crate) async fn checked_addresses(role: &Role, transport: Transport, host: &str) -> Result<Vec<String>, NodeError> {
     if *role == Role::Admin {
         return Ok(Vec::new());
     }
@@ -343,7 +372,7 @@ fn key_and_known_hosts(credentials: &str) -> Result<(&str, &str), NodeError> {
 }
 
 /// Returns the value for basic authentication, and the password in it.
-fn http_login(credentials: &str) -> Result<[String; 2], NodeError> {
+pub(crate) fn http_login(credentials: &str) -> Result<[String; 2], NodeError> {
     if credentials.contains(char::is_control) {
         return Err(NodeError::BadRequest("credentials for HTTPS are one line: USER:PASSWORD, or a token".into()));
     }

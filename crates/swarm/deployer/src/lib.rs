@@ -8,8 +8,9 @@
 //!   git --fetch--> Commit --collect, build--> translate --> Deployment --> admission control
 //! ```
 //!
-//! The crate only does the I/O. `translate` gives the files their meaning, `access::git` checks roles, and
-//! `control::following` says when to poll and which commit to try. It must not know API routes.
+//! The crate only does the I/O. `translate` gives the files their meaning, `access::git` checks roles,
+//! `control::following` says when to poll and which commit to try, and the crate `forge` has the protocols of the git
+//! servers' APIs. It must not know API routes.
 //!
 //! Read first: [`Deployer`], then `follow`, then `git`.
 
@@ -18,19 +19,26 @@
 mod builds;
 mod catalogue;
 mod commit;
+mod commit_statuses;
+mod completion;
 mod context;
 mod deployer;
 mod follow;
+mod forge;
 mod git;
 mod git_status;
+mod http;
 mod image_updates;
+mod lfs;
 mod variables;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use skep_boxed::boxed;
 
 pub use builds::Messages;
+pub use commit_statuses::send_commit_statuses;
 pub use deployer::{Author, Deployer, Host, Purpose, Ready};
 pub use follow::follow_branches;
+pub use forge::ci_hold;
 pub use git_status::ask_to_look;
 pub use image_updates::update_images;

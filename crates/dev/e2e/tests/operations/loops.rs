@@ -5,9 +5,10 @@ use skep_e2e::shell::Shell;
 
 use crate::operations::setup::{CREATE, Inbox};
 
-const LOOPS: [&str; 14] = [
+const LOOPS: [&str; 15] = [
     "alerts",
     "certificates",
+    "commit-statuses",
     "decisions",
     "dispatcher",
     "git",

@@ -236,6 +236,7 @@ fn git_request(url: &str, input: &InputFlags, follow: &FollowFlags) -> anyhow::R
         url: url.to_owned(),
         watch: follow.watch,
         interval_seconds: follow.interval.unwrap_or(0),
+        wait_for_ci: follow.wait_for_ci,
         credentials: input.git_credentials_file.as_deref().map(read_secret).transpose()?.unwrap_or_default(),
         env_file,
         profiles: input.project.profiles.clone(),

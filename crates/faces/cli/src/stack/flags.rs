@@ -122,6 +122,9 @@ pub(super) struct FollowFlags {
     /// Time between two looks at the branch [default: 1m]
     #[arg(long, value_name = "DURATION", requires = "watch", value_parser = crate::time::seconds, help_heading = GIT)]
     pub(super) interval: Option<u64>,
+    /// Deploy a new commit only after its CI has passed at GitHub, GitLab, Gitea or Forgejo
+    #[arg(long, requires = "watch", help_heading = GIT)]
+    pub(super) wait_for_ci: bool,
     /// Stop following the branch; without --git nothing is deployed
     #[arg(long, conflicts_with_all = ["watch", "preview"], help_heading = GIT)]
     pub(super) unwatch: bool,

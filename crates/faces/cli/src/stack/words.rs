@@ -169,10 +169,15 @@ pub(crate) fn detail(detail: &StackDetail) -> Vec<Line> {
         let path = if git.path.is_empty() { String::new() } else { format!(":{}", git.path) };
         let source = format!("{}#{}{path}", git.url, git.branch);
         let source = source.trim_end_matches('#');
-        add(&mut lines, "follows", &format!("{source}, every {} s, as {}", git.interval_seconds, git.author));
+        let after = if git.waits_for_ci { ", after CI" } else { "" };
+        add(&mut lines, "follows", &format!("{source}, every {} s, as {}{after}", git.interval_seconds, git.author));
         add(&mut lines, "commit", &git.commit);
         add(&mut lines, "building", &git.building);
+        add(&mut lines, "waiting", &git.waiting);
         add(&mut lines, "git error", &git.error);
+        if !git.status_error.is_empty() {
+            add(&mut lines, "forge", &format!("got no commit status: {}", git.status_error));
+        }
     }
     for member in &detail.services {
         let service = &member.service;

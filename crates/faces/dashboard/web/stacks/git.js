@@ -10,6 +10,7 @@ import { confirmPlan } from "./plan.js";
 
 const OPTIONAL = { required: false, spellcheck: false, autocomplete: "off" };
 const FOLLOW = "Deploy each new commit";
+const WAIT_FOR_CI = "Only after its CI has passed";
 
 /** @param {Json} values */
 async function review(values) {
@@ -19,6 +20,7 @@ async function review(values) {
     URL: values.Repository.trim() + (place && `#${place}`),
     Watch: Boolean(values[FOLLOW]),
     IntervalSeconds: Number(values["Seconds between looks"]),
+    WaitForCI: Boolean(values[WAIT_FOR_CI]),
     Credentials: values.Credentials,
     EnvFile: values.Variables,
     Profiles: words(values.Profiles),
@@ -51,6 +53,7 @@ export function GitForm({ stack }) {
         ${field("Variables", { ...OPTIONAL, rows: 3, placeholder: "NAME=value, as in .env; they win over the repository's" }, "textarea")}
         ${git && html`<small>Credentials and variables are never shown. Enter them again.</small>`}
         ${field(FOLLOW, { type: "checkbox", required: false, defaultChecked: true })}
+        ${field(WAIT_FOR_CI, { type: "checkbox", required: false, defaultChecked: git?.WaitsForCI })}
         ${optionFields({}, field("Seconds between looks", interval))}
       <//>
     </div>`;
@@ -59,7 +62,7 @@ export function GitForm({ stack }) {
 /** @type {(stack: StackRow, git: GitRow) => Content} */
 export function followedBranch(
   { Name: stack, Health },
-  { URL, Branch, Path, IntervalSeconds, Author, Commit, Error: problem },
+  { URL, Branch, Path, IntervalSeconds, Author, Commit, Error: problem, WaitsForCI, Waiting, StatusError },
 ) {
   const path = url`/skep/stacks/${stack}/git`;
   const look = () => attempt(() => post(`${path}/check`).then(() => "The swarm looks at the branch now."));
@@ -67,12 +70,15 @@ export function followedBranch(
     button("Look now", look),
     action("Stop following", URL, "The services stay as they are. The webhook stops working.", () => remove(path)),
   ];
-  const details = [Branch || "default branch", Path, Commit.slice(0, 8), `every ${IntervalSeconds} s`, `as ${Author}`];
+  const rules = [`every ${IntervalSeconds} s`, WaitsForCI && "after CI", `as ${Author}`];
+  const details = [Branch || "default branch", Path, Commit.slice(0, 8), ...rules];
   return html`
     <div class="card row">
       ${icon("GitBranch")}<p>Follows <b>${URL}</b></p><small>${details.filter(Boolean).join(" · ")}</small>
       <span class="row end">${actions}</span>
     </div>
     ${!Health.Summary.includes(problem) && failure(problem)}
+    ${!Health.Summary.includes(Waiting) && html`<p>${Waiting}</p>`}
+    ${StatusError && html`<p><small>The forge got no commit status: ${StatusError}.</small></p>`}
     ${problem && html`<p>${link(url`#/stacks/${stack}/history?kind=build`, "Output of its builds")}</p>`}`;
 }

@@ -3,6 +3,7 @@
 mod catalogue;
 mod chores;
 mod deploy;
+mod form_payload;
 mod git;
 mod previews;
 pub(super) mod progress;

@@ -8,6 +8,7 @@
 //! the order of their dependencies, and rolls the services back if one of them fails.
 
 pub mod chores;
+pub mod forge;
 pub mod git;
 pub mod plan;
 pub mod previews;

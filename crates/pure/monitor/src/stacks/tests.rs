@@ -2,6 +2,7 @@
 
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
 use skep_model::admin::access::{Role, Token};
+use skep_model::deploys::stack::forge::CiHold;
 use skep_model::deploys::stack::git::{GitDeployRequest, GitIdentity, GitStatus};
 use skep_model::deploys::stack::{
     Condition, Ended, Failure, Origin, Outcome, Phase, Rollout, StackService, StackStatus,
@@ -135,7 +136,7 @@ fn an_update_a_pause_and_a_rollback_of_a_service_show_in_its_stack() {
 }
 
 #[test]
-fn a_refused_commit_is_a_warning_and_an_alert() {
+fn a_refused_commit_or_a_stuck_ci_is_a_warning_and_an_alert() {
     let mut swarm = Swarm::with(&["db", "web"]);
     swarm.want(1, "hunter2", Some(Outcome::Deployed));
     let source = GitSource {
@@ -143,9 +144,22 @@ fn a_refused_commit_is_a_warning_and_an_alert() {
         interval: Default::default(),
         identity: GitIdentity::Owner,
         webhook_secret: Default::default(),
+        waits_for_ci: true,
     };
-    swarm.put(Resource::with_status("shop", source, GitStatus { refusal: "no image".into(), ..GitStatus::default() }));
-    assert_eq!(swarm.shown(), "behind, stopped, stopped, git-failing/shop");
+    let held = |is_stuck| {
+        let hold = CiHold { commit: "b".into(), reason: "its CI is slow".into(), since: NOW, is_stuck };
+        GitStatus { hold: Some(hold), ..GitStatus::default() }
+    };
+    for (status, state, has_alert) in [
+        (GitStatus { refusal: "no image".into(), ..GitStatus::default() }, "behind", true),
+        (held(true), "behind", true),
+        (held(false), "waiting", false),
+        (GitStatus { send_error: "the token is refused".into(), ..GitStatus::default() }, "stopped", false),
+    ] {
+        swarm.put(Resource::with_status("shop", source.clone(), status));
+        let shown = swarm.shown();
+        assert!(shown.starts_with(state) && shown.contains("git-failing/shop") == has_alert, "{shown}");
+    }
 }
 
 #[test]

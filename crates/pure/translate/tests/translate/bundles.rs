@@ -93,7 +93,8 @@ fn confined(compose: &str) -> Result<Translation, Problem> {
         .with_link("/home/u/shop/absolute.env", "/home/u/outside/a.env")
         .with_link("/home/u/shop/inside", "sub")
         .with_variable("OF_DAEMON", "x");
-    let confinement = Confinement { root: FOLDER.into(), variables: BTreeMap::from([("GIVEN".into(), "y".into())]) };
+    let variables = BTreeMap::from([("GIVEN".into(), "y".into())]);
+    let confinement = Confinement { root: FOLDER.into(), variables, commit: Some("c0ffee".into()) };
     run(&files, &Request { confinement: Some(confinement), ..request() }).map(|(_, translation)| translation)
 }
 
@@ -116,6 +117,21 @@ fn a_confined_project_reaches_no_file_outside_its_folder() {
     for keys in ["build: up", "build: ..", "volumes: ['..:/a:ro']", "build: { additional_contexts: { a: ./up } }"] {
         assert!(confined(&web_file(keys)).unwrap_err().message.contains("outside the project's files"), "{keys}");
     }
+}
+
+#[test]
+fn the_commit_reaches_only_what_names_it_and_is_no_variable_that_a_later_deploy_can_lose() {
+    let translation = confined(
+        "services:
+           web: {build: {args: [SKEP_COMMIT]}, environment: {RELEASE: $SKEP_COMMIT}}
+           db: {build: sub, env_file: .env}",
+    )
+    .unwrap();
+    assert_eq!(spec(&translation, "web").task.container.env, ["RELEASE=c0ffee"]);
+    assert_eq!(spec(&translation, "db").task.container.env, ["GIVEN=y"]);
+    let arguments = translation.builds.iter().map(|build| (build.service.as_str(), build.args.get("SKEP_COMMIT")));
+    assert_eq!(BTreeMap::from_iter(arguments), BTreeMap::from([("db", None), ("web", Some(&"c0ffee".to_owned()))]));
+    assert!(!skep_translate::local_variables(&translation.requested.source).contains_key("SKEP_COMMIT"));
 }
 
 #[test]

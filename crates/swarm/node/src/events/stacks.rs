@@ -51,10 +51,17 @@ fn of_stack(old: Option<&Stored<'_, Stack>>, new: &Stored<'_, Stack>) -> Option<
 }
 
 fn of_branch(old: Option<&Resource>, new: Option<&Resource>) -> Option<News> {
-    let problem = |resource: Option<&Resource>| Some(resource?.of_kind::<GitSource>()?.status.problem());
-    match (problem(old), problem(new)) {
+    let state = |resource: Option<&Resource>| {
+        let status = resource?.of_kind::<GitSource>()?.status;
+        Some(match (status.problem(), status.waiting()) {
+            (problem, _) if !problem.is_empty() => ("behind", None, problem),
+            (_, waiting) if !waiting.is_empty() => ("waiting", None, waiting),
+            _ => ("following", None, String::new()),
+        })
+    };
+    match (state(old), state(new)) {
         (old, new) if old == new => None,
         (_, None) => Some(("unfollowed", None, String::new())),
-        (_, Some(problem)) => Some((if problem.is_empty() { "following" } else { "behind" }, None, problem)),
+        (_, news) => news,
     }
 }

@@ -10,15 +10,20 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::StreamExt;
 use skep_access::Intent;
-use skep_access::git::check_interval;
+use skep_access::git::{check_interval, check_wait_for_ci};
 use skep_api::stack::{DeployReply, GitRequest, Webhook};
-use skep_deployer::{Purpose, Ready, ask_to_look};
+use skep_deployer::{Purpose, Ready, ask_to_look, ci_hold};
 use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::stack::Origin;
 use skep_model::deploys::stack::git::{DEFAULT_INTERVAL, GitAddress, GitDeployRequest, GitIdentity, GitSource};
 use skep_model::deploys::stack::plan::StackPlan;
+use skep_monitor::stacks::progress::unchanged;
 use skep_node::node_error;
+use skep_os::clock::now;
+use skep_store::View;
 
 use super::deploy::{BASIS, options, plan_of, submit, with_options};
+use super::form_payload::FormPayload;
 use crate::admission::Admission;
 use crate::auth::token;
 use crate::error::{ApiError, Result};
@@ -59,7 +64,7 @@ pub(super) fn routes() -> Vec<Route> {
         post("/skep/stacks/{name}/webhook", Need::Nothing, webhook).body(MAX_WEBHOOK_BYTES).manual(
             doc("Makes the leader look at a stack's branch now, if one of the headers proves the webhook's secret.")
                 .header("X-Hub-Signature-256", "`sha256=` and the body's HMAC-SHA256 in hex, as GitHub sends it.")
-                .header("X-Gitea-Signature", "The body's HMAC-SHA256 in hex.")
+                .header("X-Gitea-Signature", "The HMAC-SHA256 in hex of the body, or of a form's field `payload`.")
                 .header("X-Gitlab-Token", "The secret itself.")
                 .takes_bytes()
                 .status(202),
@@ -71,6 +76,7 @@ pub(super) fn routes() -> Vec<Route> {
 struct Asked {
     requested: GitDeployRequest,
     following: Option<(Duration, GitIdentity)>,
+    waits_for_ci: bool,
 }
 
 fn asked(admission: &Admission, request: GitRequest, query: &Params, headers: &HeaderMap) -> Result<Asked> {
@@ -87,8 +93,14 @@ fn asked(admission: &Admission, request: GitRequest, query: &Params, headers: &H
         profiles: request.profiles,
         options: options(query, headers)?,
     };
+    if request.wait_for_ci {
+        if !request.watch {
+            return Err(ApiError::invalid("waiting for CI has an effect only with --watch"));
+        }
+        check_wait_for_ci(&requested).map_err(node_error)?;
+    }
     let following = if request.watch { Some((interval, admission.identity()?)) } else { None };
-    Ok(Asked { requested, following })
+    Ok(Asked { requested, following, waits_for_ci: request.wait_for_ci })
 }
 
 async fn prepare(
@@ -126,11 +138,25 @@ async fn deploy(
     headers: HeaderMap,
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<DeployReply>> {
-    let Asked { requested, following } = asked(&admission, request, &query, &headers)?;
+    let Asked { requested, following, waits_for_ci } = asked(&admission, request, &query, &headers)?;
     let ready = prepare(&state, &admission, &name, &requested, Purpose::Deploy).await?;
+    let hold =
+        if waits_for_ci { ci_hold(&admission.caller().role, &requested, &ready.commit, None).await } else { None };
     admission.check_again()?;
-    let files = ready.files;
-    let mut reply = submit(&state, &admission, ready, &query).await?;
+    let view = state.node().view()?;
+    let (mut reply, files) = match (hold, revision_to_keep(&view, &name, &ready.commit)) {
+        (Some(hold), Some(revision)) => {
+            let warnings = vec![format!("nothing was deployed yet. {}", hold.sentence())];
+            (DeployReply { revision, end: unchanged(&view, &name, now()), warnings, ..DeployReply::default() }, None)
+        }
+        (hold, _) => {
+            let files = ready.files;
+            let mut reply = submit(&state, &admission, ready, &query).await?;
+            let warning = |reason| format!("only later commits wait for CI. This one is deployed, although {reason}");
+            reply.warnings.extend(hold.map(|hold| warning(hold.reason)));
+            (reply, files)
+        }
+    };
     let known_secret = state.node().view()?.get::<GitSource>(&name).map(|source| source.spec.webhook_secret.clone());
     let Some((interval, identity)) = following else {
         let warning = "the stack follows a branch, whose next commit replaces this deploy";
@@ -141,7 +167,7 @@ async fn deploy(
         let webhook = Webhook { path: format!("/skep/stacks/{name}/webhook"), secret: token::random() };
         SecretBytes(reply.webhook.insert(webhook).secret.clone().into())
     });
-    let source = Box::new(GitSource { requested, interval, identity, webhook_secret });
+    let source = Box::new(GitSource { requested, interval, identity, webhook_secret, waits_for_ci });
     admission.write(Intent::Follow { stack: name, source, commit: reply.commit.clone(), files }).await.map_err(
         |error| {
             let text =
@@ -150,6 +176,17 @@ async fn deploy(
         },
     )?;
     Ok(Json(reply))
+}
+
+/// Returns the revision that stays while a commit waits for CI. There is none for a new stack, which cannot follow a
+/// branch before its first deploy, and for a stack that has the commit already.
+fn revision_to_keep(view: &View, stack: &str, commit: &str) -> Option<u64> {
+    let revisions = view.revisions(stack);
+    let deployed = revisions.iter().rev().find_map(|revision| match &revision.origin {
+        Origin::Git { commit, .. } => Some(commit.as_str()),
+        _ => None,
+    });
+    revisions.last().map(|newest| newest.number).filter(|_| deployed != Some(commit))
 }
 
 async fn used_registries(
@@ -201,12 +238,19 @@ async fn proves(secret: &[u8], headers: &HeaderMap, body: Body) -> bool {
         return verify_slices_are_equal(header(headers, "x-gitlab-token").as_bytes(), secret).is_ok();
     }
     let mut signer = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret));
+    let (mut payload_signer, mut form) = (signer.clone(), FormPayload::default());
+    let is_form = header(headers, "content-type").starts_with("application/x-www-form-urlencoded");
     let mut chunks = body.into_data_stream();
     while let Some(chunk) = chunks.next().await {
         let Ok(chunk) = chunk else { return false };
         signer.update(&chunk);
+        if is_form {
+            payload_signer.update(&form.decode(&chunk));
+        }
     }
-    hex::decode(signature).is_ok_and(|signature| verify_slices_are_equal(&signature, signer.sign().as_ref()).is_ok())
+    let Ok(signature) = hex::decode(signature) else { return false };
+    let fits = |signer: hmac::Context| verify_slices_are_equal(&signature, signer.sign().as_ref()).is_ok();
+    fits(signer) || (is_form && fits(payload_signer))
 }
 
 #[cfg(test)]
@@ -230,6 +274,12 @@ mod tests {
         ] {
             let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
             assert_eq!(proves(secret.as_bytes(), &headers, body.into()).await, is_accepted, "{name}: {value}");
+        }
+        let form = [("content-type", "application/x-www-form-urlencoded"), ("x-hub-signature-256", &prefixed)];
+        let form = HeaderMap::from_iter(form.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())));
+        for (body, is_accepted) in [(body, true), ("payload=what+do+ya+want+for+nothing%3F", true), ("payload=", false)]
+        {
+            assert_eq!(proves(secret.as_bytes(), &form, body.into()).await, is_accepted, "{body}");
         }
     }
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use skep_model::Timestamp;
 use skep_model::admin::access::{Account, Role, Token};
 use skep_model::deploys::stack::Stack;
+use skep_model::deploys::stack::forge::CommitState;
 use skep_model::deploys::stack::git::{
     CommitFiles, GitDeployRequest, GitIdentity, GitSource, GitStatus, INTERVALS, Transport,
 };
@@ -76,6 +77,16 @@ pub fn check_interval(interval: std::time::Duration) -> Result<()> {
     }
 }
 
+/// Checks that the results of CI can be read for a repository. A forge's API takes no SSH key.
+pub fn check_wait_for_ci(requested: &GitDeployRequest) -> Result<()> {
+    match requested.address.server() {
+        Ok((Transport::Https | Transport::Http, _)) => Ok(()),
+        _ => Err(Denied::BadRequest(
+            "waiting for CI needs the repository's https:// URL, because skep asks the forge's API there".into(),
+        )),
+    }
+}
+
 /// Whether the role may make a manager connect to a git server at this address. git runs in the host's own network,
 /// where loopback and link-local addresses lead to services that trust the host.
 pub fn may_connect(role: &Role, address: IpAddr) -> bool {
@@ -97,6 +108,9 @@ pub(crate) fn follow(
     let view = request.view;
     check_git_request(&request.caller.role, stack, &source.requested)?;
     check_interval(source.interval)?;
+    if source.waits_for_ci {
+        check_wait_for_ci(&source.requested)?;
+    }
     check_is_no_preview(view, stack)?;
     let role = role_of(view, &source.identity, request.facts.now).map(|role| view.role_with_previews(&role));
     if role != Ok(view.role_with_previews(&request.caller.role)) {
@@ -106,7 +120,12 @@ pub(crate) fn follow(
         return Err(LookupError::NotFound { kind: "stack", reference: stack.to_owned() }.into());
     }
     let files = files.filter(|_| view.format() >= Format::FOURTH);
-    let status = GitStatus { commit: commit.to_owned(), files, ..GitStatus::default() };
+    // The forge would show a forgotten status as pending for ever.
+    let earlier =
+        view.get::<GitSource>(stack).filter(|old| old.spec.requested.address.url == source.requested.address.url);
+    let mut sent = earlier.map(|old| old.status.sent.clone()).unwrap_or_default();
+    sent.retain(|status| status.state == CommitState::Pending);
+    let status = GitStatus { commit: commit.to_owned(), files, sent, ..GitStatus::default() };
     let owner = Owner::Resource(ResourceKey::of::<Stack>(stack));
     let resource = Resource::with_status(stack, source.clone(), status).owned_by(Some(owner));
     Ok(request.admit_as("stack.follow", stack, vec![view.put(resource)]))

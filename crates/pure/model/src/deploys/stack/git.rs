@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::forge::{CiHold, SentStatus};
 use crate::Timestamp;
 use crate::containers::secret::SecretBytes;
 use crate::data::seed::Fingerprint;
@@ -26,6 +27,9 @@ pub struct GitSource {
     pub identity: GitIdentity,
     /// Key of the webhook's signature.
     pub webhook_secret: SecretBytes,
+    /// A new commit is deployed only after its CI has passed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_ci: bool,
 }
 
 /// Everything that a deploy from git needs, whether it happens once or for each commit.
@@ -98,6 +102,17 @@ pub struct GitStatus {
     /// The files of `commit`, if it was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files: Option<CommitFiles>,
+    /// The commit that is being prepared for a deploy, or will be tried again; empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub trying: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<CiHold>,
+    /// The statuses of `commit` and `trying`, and those of earlier commits that are still pending.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sent: Vec<SentStatus>,
+    /// The reason why the forge has not taken the last status; empty if it has. This holds up no deploy.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub send_error: String,
 }
 
 /// Hashes of a commit's files.
@@ -153,10 +168,16 @@ impl GitStatus {
     /// Returns the present problem as a sentence; empty if there is none.
     pub fn problem(&self) -> String {
         match (self.error.trim_end_matches('.'), self.refusal.trim_end_matches('.')) {
+            ("", _) if let Some(hold) = self.hold.as_ref().filter(|hold| hold.is_stuck) => hold.sentence(),
             ("", "") => String::new(),
             ("", refusal) => format!("Commit {} was not deployed: {refusal}.", short(&self.commit)),
             (error, _) => format!("The branch cannot be followed: {error}."),
         }
+    }
+
+    /// Returns a sentence if a commit waits for CI and nobody has to act yet; else an empty text.
+    pub fn waiting(&self) -> String {
+        self.hold.as_ref().filter(|hold| !hold.is_stuck).map(CiHold::sentence).unwrap_or_default()
     }
 }
 

@@ -77,8 +77,15 @@ pub struct GitRow {
     /// The commit whose images are being built; else empty.
     #[serde(default)]
     pub building: String,
-    /// A sentence if the repository cannot be read or the last commit was refused; else empty.
+    /// A sentence if the repository cannot be read, the last commit was refused, or its CI needs attention; else empty.
     pub error: String,
+    /// True if a new commit is deployed only after its CI has passed.
+    #[serde(rename = "WaitsForCI")]
+    pub waits_for_ci: bool,
+    /// A sentence while a commit waits for the result of its CI; else empty.
+    pub waiting: String,
+    /// The reason why the forge has not taken the last commit status; else empty.
+    pub status_error: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

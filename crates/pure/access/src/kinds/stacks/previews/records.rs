@@ -193,11 +193,13 @@ fn audit_line(change: &Change) -> Option<AuditLine> {
     Some(AuditLine { action: action.to_owned(), id: String::new(), name: preview.name.to_owned() })
 }
 
-/// Has a preview follow its branch as production follows its own, but without production's variables.
+/// Has a preview follow its branch as production follows its own, but without production's variables. It does not
+/// wait for CI, because people look at a preview to find out why a test fails.
 fn follow(view: &View, preview: &str, production: &GitSource, branch: &str, pushed: Option<&String>) -> Option<Change> {
     let mut source = production.clone();
     branch.clone_into(&mut source.requested.address.branch);
     source.requested.env_file = SecretBytes::default();
+    source.waits_for_ci = false;
     let stored = view.get::<GitSource>(preview);
     let mut status = stored.as_ref().map(|stored| stored.status.clone()).unwrap_or_default();
     status.is_asked |= pushed.is_some_and(|commit| *commit != status.commit);
