@@ -71,6 +71,9 @@ setup_servers() {
     PATH=$PATH:$CARGO_TARGET_DIR/traefik/bin:$CARGO_TARGET_DIR/seaweedfs/bin
     command -v traefik >/dev/null || need_from_conda "$CARGO_TARGET_DIR/traefik" traefik traefik=3.7.1
     command -v weed >/dev/null || need_from_conda "$CARGO_TARGET_DIR/seaweedfs" weed seaweedfs=4.18
+    # Stacks follow a repository at a real forge. Gitea uses the machine's git, so it needs no further package.
+    PATH=$PATH:$CARGO_TARGET_DIR/gitea/bin
+    command -v gitea >/dev/null || need_from_conda "$CARGO_TARGET_DIR/gitea" gitea gitea=1.25.5 --no-deps
 }
 
 setup_docker_tools() {
