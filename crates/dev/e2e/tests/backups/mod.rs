@@ -5,6 +5,7 @@ mod database;
 mod dumps;
 mod failures;
 mod files;
+mod images;
 mod owners;
 mod policies;
 mod releases;

@@ -60,6 +60,12 @@ impl ImageStore {
         self.change(|state| state.borrow_name(tag, id)).await
     }
 
+    /// Returns the image with this tag, if the host got the tag from another node rather than from a registry.
+    pub fn borrowed(&self, image: &str) -> Option<ImageId> {
+        let tag = self.borrowed_tag(image)?;
+        self.state().named(&tag).cloned()
+    }
+
     pub(super) fn borrowed_tag(&self, image: &str) -> Option<Reference> {
         let name = image.parse::<Reference>().ok().filter(|name| name.digest.is_none())?;
         Some(tag_key(&name)).filter(|tag| self.state().is_borrowed(tag))

@@ -49,20 +49,17 @@ impl Work {
         if !view.has_full_backups() {
             return Ok(details);
         }
+        let store = self.engine.images();
         for (name, is_unpublished) in images_in_use(view) {
             let pin = pin_of(name).filter(|pin| is_unpublished || saved.iter().any(|image| image.id == *pin));
             let id = match pin {
                 Some(pin) => Ok(pin.parse().ok()),
-                None => self.find_on_nodes(view, name).await,
+                // The node that made the image may be gone. A copy that this host got from that node is then the image.
+                None => self.find_on_nodes(view, name).await.map(|id| id.or_else(|| store.borrowed(name))),
             };
             let image = match id {
-                // Its only node may be down.
-                Ok(None)
-                    if self.engine.images().resolve(name).is_err()
-                        && view.nodes().any(|node| view.is_down(&node.id)) =>
-                {
-                    Ok(saved.iter().rfind(|it| it.name == name).cloned())
-                }
+                // A saved image stays in the backups until this host has a registry's image of that name.
+                Ok(None) if store.resolve(name).is_err() => Ok(saved.iter().rfind(|it| it.name == name).cloned()),
                 Ok(None) => Ok(None),
                 Ok(Some(id)) => Box::pin(self.save_image(name, &id, &details.swarm, &mut saved)).await.map(Some),
                 Err(reason) => Err(reason),
