@@ -74,7 +74,8 @@ fn logs_of_all_nodes_are_merged_and_a_dead_node_is_reported() {
     });
     drop(follower);
     lab.docker(1, "service scale --detach talk=3").ok();
-    lab.await_running("talk", 3);
+    // The docker CLI looks up the task of each line, and gives up if that task has been removed meanwhile.
+    eventually(LATER, "the two tasks are gone", || lab.docker(1, "service ps -q talk").ok().lines().count() == 3);
 
     // conformance: works | docker service logs, with a node that is down | the available lines, and a note at the end
     if lab.is_dockerd() {
