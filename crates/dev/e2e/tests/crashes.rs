@@ -16,7 +16,7 @@ fn a_crash_is_reported_by_the_client_the_doctor_and_the_timeline() {
     let web = "image: busybox, command: sleep 999, deploy: { placement: { constraints: [node.role==manager] } }";
     shell.write("compose.yaml", &format!("name: shop\nservices: {{ web: {{ {web} }} }}"));
     let mut deploy = shell.script(r#"exec "$SKEP" deploy --monitor 60s >log 2>&1"#).spawn().expect("sh runs");
-    shell.soon("cat log", "in the monitor period");
+    shell.soon("cat log", "watching for failures");
     lab.on(1, &["sh", "-c", "kill -FPE $(cat /run/skep.pid)"]).ok();
     shell.soon("cat log", "On node1, skep's daemon process died of SIGFPE");
     deploy.kill().and_then(|()| deploy.wait()).expect("the deploy ends");

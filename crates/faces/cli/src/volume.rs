@@ -51,7 +51,7 @@ pub enum VolumeCommand {
     },
     /// Move a volume and its tasks to another node
     ///
-    /// The data is copied while the tasks run. They are stopped for the last round, which reads each changed file
+    /// The data is copied while the tasks run. They are stopped for the final copy, which reads each changed file
     /// whole. After a failure they run on the old node again. The old node keeps its copy for a day. Other volumes of
     /// the same tasks move, too. Interrupting this command does not end the move; `skep volume cancel` does.
     Move {

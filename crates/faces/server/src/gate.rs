@@ -56,7 +56,7 @@ pub(crate) async fn admit(
         }
         (Role::Operator(stacks), Need::Stack) => match object(route, &request)? {
             stack if stacks.contains(&stack) || state.node().view()?.role_has_stack(&caller.role, &stack) => Ok(()),
-            stack => Err(ApiError::forbidden(format!("the stack {stack:?} is not one of the role"))),
+            stack => Err(ApiError::forbidden(format!("your role does not include the stack {stack:?}"))),
         },
         (Role::Operator(stacks), Need::Container) => {
             check_container(state, &Operator { stacks, view: &state.node().view()? }, route, &mut request).await

@@ -128,7 +128,11 @@ impl<'a> Operator<'a> {
     }
 
     pub(crate) fn has_stack(&self, stack: &str) -> Verdict {
-        if self.stacks.contains(stack) { Ok(()) } else { Err(format!("the stack {stack:?} is not one of the role")) }
+        if self.stacks.contains(stack) {
+            Ok(())
+        } else {
+            Err(format!("your role does not include the stack {stack:?}"))
+        }
     }
 
     pub(crate) fn may_see(&self, snapshot: &Snapshot) -> bool {

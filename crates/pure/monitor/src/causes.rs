@@ -282,7 +282,7 @@ fn list_checks(graph: &Graph<'_>, domains: &BTreeSet<String>, explanation: &mut 
         match settings.is_on(ALERTS_CHECK_NETWORK) {
             true if reached.contains_key(url) => checked.push(format!("the DNS records of {url}")),
             true => {
-                not_checked.push(format!("the DNS records of {url}: they have not led the leader to the swarm yet"))
+                not_checked.push(format!("the DNS records of {url}: the swarm has not yet reached itself by that name"))
             }
             false => not_checked.push(format!("the DNS records of {url}: {} is off", ALERTS_CHECK_NETWORK.key)),
         }

@@ -40,6 +40,14 @@ pub(crate) fn url(config: &Config, router: &Router) -> Option<String> {
     }
 }
 
+/// Same as [`url`], with the path of a route that serves only a part of its domain.
+pub(crate) fn front_page(config: &Config, router: &Router) -> Option<String> {
+    let url = url(config, router)?;
+    let page = router.rule.front_pages().into_iter().find(|(host, _)| *host == domain_of(&url));
+    let path = page.map_or("", |(_, path)| if path == "/" { "" } else { path });
+    Some(format!("{url}{path}"))
+}
+
 /// `url` has no path.
 pub(crate) fn domain_of(url: &str) -> &str {
     let authority = url.split_once("://").map_or(url, |(_, rest)| rest);

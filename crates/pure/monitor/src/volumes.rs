@@ -345,8 +345,8 @@ pub fn drain_preview(view: &View, node: &Node) -> DrainPreview {
     }
     if moved().any(|volume| pair_of(&volume.name).is_none()) {
         notes.push(
-            "A task runs while its volumes are copied, and pauses for the last round. That round reads each changed \
-             file whole, so one large file that keeps changing makes the pause long."
+            "A service keeps running while its volumes are copied, and stops while the last changes are copied. A \
+             large file that keeps changing makes that stop longer."
                 .to_owned(),
         );
     }

@@ -150,7 +150,7 @@ fn a_webhook_builds_and_deploys_in_the_present_role_of_an_operator() {
         as_operator(&format!("{stack}/git?monitor=0s"), &format!("-d '{request}'"))
     };
     let url = serve(&project);
-    has(&follow("bank", &url), &["is not one of the role"]);
+    has(&follow("bank", &url), &["does not include the stack"]);
     has(&follow("shop", &project.path("").to_string_lossy()), &["needs the role admin"]);
     let reply = follow("shop", &url);
     let (_, secret) = reply.split_once(r#""Secret":""#).expect(&reply);

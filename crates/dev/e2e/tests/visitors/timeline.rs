@@ -51,6 +51,7 @@ fn the_first_crash_of_a_night_outlives_its_loop_a_deploy_restarts_and_its_manage
         ],
     );
     assert_eq!(told.matches("runs revision 2").count(), 1, "{told}");
+    assert!(!told.contains("deployed the stack") && !told.contains("created the network"), "{told}");
 
     shell.soon("docker node promote node4; DOCKER_HOST=$HOST4 skep timeline", "cache has 42 entries");
     shell.soon("skep stack rm shop; echo gone", "gone");
@@ -77,7 +78,7 @@ fn the_output_of_builds_and_the_authors_of_changes_are_only_for_those_in_charge(
         let all = ask("");
         assert!(all.contains("could not be built") && !all.contains("account ada"), "{all}");
         assert_eq!(
-            [all.contains("key-42"), all.contains("root deployed"), ask("?search=key-42") != "[]"],
+            [all.contains("key-42"), ask("?kind=change").contains("root deployed"), ask("?search=key-42") != "[]"],
             [is_in_charge; 3],
             "{role}"
         );

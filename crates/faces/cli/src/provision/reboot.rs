@@ -32,6 +32,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(40);
 /// reboot yet.
 const WELL_TIME: Duration = Duration::from_secs(5);
 const READ_BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
+/// This command succeeds once the daemon takes connections.
+const REACH_DAEMON: &str = "skep dial-stdio </dev/null";
 
 #[derive(Args)]
 pub struct Reboot {
@@ -79,7 +81,7 @@ impl Reboot {
             let began = Instant::now();
             let done = async {
                 self.reboot(server, &swarm, began).await?;
-                say(&format!("{hostname}: is up, and the swarm is awaited"));
+                say(&format!("{hostname}: is up; waiting for its services"));
                 self.await_well(&name, &swarm, began).await
             };
             if let Err(error) = Box::pin(done).await {
@@ -161,10 +163,13 @@ impl Reboot {
         let failure = run("systemctl reboot").await.err();
         loop {
             let present = boot_id().await;
-            if present.as_ref().is_ok_and(|present| *present != before) {
+            let is_late = began.elapsed().as_secs() >= self.timeout;
+            // SSH answers before the daemon does. A request to the API in between would print the server's error.
+            if present.as_ref().is_ok_and(|present| *present != before) && (is_late || run(REACH_DAEMON).await.is_ok())
+            {
                 return Ok(());
             }
-            if began.elapsed().as_secs() >= self.timeout {
+            if is_late {
                 let state = if present.is_ok() { "has not gone down" } else { "does not answer" };
                 let cause = present.err().or(failure).map(|error| format!(": {error:#}")).unwrap_or_default();
                 bail!("it {state} after {} s{cause}", self.timeout);

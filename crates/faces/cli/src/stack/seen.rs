@@ -104,8 +104,12 @@ impl Seen {
         for service in self.services.iter_mut().filter(|service| service.due <= now) {
             let progress = &service.progress;
             let is_stalled = now - service.since >= STALL_SECONDS;
-            // The plan has shown the order.
-            if progress.step != DeployStep::Waiting {
+            // The plan has shown the order. A service whose tasks are all ready has its next step in a moment.
+            let is_about_to_advance = progress.step == DeployStep::Starting
+                && progress.wanted > 0
+                && progress.ready == progress.wanted
+                && !is_stalled;
+            if progress.step != DeployStep::Waiting && !is_about_to_advance {
                 lines.push(format!("{}: {}", progress.name, text(progress, is_stalled)));
             }
             service.due = match progress.step {
@@ -125,7 +129,7 @@ fn state(service: &ProgressRow) -> String {
             service.detail.clone()
         }
         DeployStep::Starting => format!("starting, {ready}"),
-        DeployStep::Monitored => format!("{ready}, in the monitor period"),
+        DeployStep::Monitored => format!("{ready}, watching for failures"),
         step => step.to_string(),
     }
 }

@@ -15,6 +15,8 @@ const LONGEST_PERIOD: Duration = Duration::from_millis(200);
 const BAR_WIDTH: u64 = 20;
 /// Without a terminal, a phase has a line for each of this many parts.
 const LINES_PER_PHASE: u64 = 10;
+/// Without a terminal, work that ends within this time prints only its result.
+const QUIET_START: Duration = Duration::from_secs(2);
 
 /// Requests one object again and again.
 pub(crate) struct Poller<'a> {
@@ -77,8 +79,11 @@ pub(crate) enum Display {
     Quiet,
     /// The lines that are on the screen.
     Bars(Vec<String>),
-    /// The phases, and their parts, that have had a line.
-    Lines(BTreeSet<(String, u64)>),
+    Lines {
+        began: Instant,
+        /// The phases, and their parts, that have had a line.
+        printed: BTreeSet<(String, u64)>,
+    },
 }
 
 impl Display {
@@ -86,7 +91,7 @@ impl Display {
         match quiet {
             true => Self::Quiet,
             false if io::stderr().is_terminal() => Self::Bars(Vec::new()),
-            false => Self::Lines(BTreeSet::new()),
+            false => Self::Lines { began: Instant::now(), printed: BTreeSet::new() },
         }
     }
 
@@ -97,7 +102,8 @@ impl Display {
                 let (columns, rows) = screen_size();
                 replace(shown, bars(steps, columns, rows));
             }
-            Self::Lines(printed) => new_lines(printed, steps).iter().for_each(|line| eprintln!("{line}")),
+            Self::Lines { began, .. } if began.elapsed() < QUIET_START => {}
+            Self::Lines { printed, .. } => new_lines(printed, steps).iter().for_each(|line| eprintln!("{line}")),
         }
     }
 }

@@ -93,7 +93,7 @@ function actions({ Name, Stack, HomeID, Moving, Job }) {
     <label>New home
       <select name="Node" required>${others.map((node) => html`<option value=${node.id}>${node.Name}</option>`)}</select>
     </label>
-    <p>Its tasks run while it is copied, and pause for the last round.</p>`;
+    <p>Its tasks run while it is copied, and pause for the final copy.</p>`;
   /** @param {Json} body */
   const move = (body) => post(url`/skep/volumes/${Name}/move`, body).then(() => `The move of ${Name} is requested.`);
   const work = Job?.Kind ?? "move";

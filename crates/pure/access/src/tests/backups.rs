@@ -188,7 +188,7 @@ fn only_a_requested_move_is_cancelled_and_only_before_its_last_round() {
         swarm.change(swarm.view().put(Resource::with_status(DATA, spec, status)));
         swarm
     };
-    moving(MoveCause::Request, Phase::Finishing(Timestamp::ZERO)).refuses(&cancel(DATA), "is in its last round");
+    moving(MoveCause::Request, Phase::Finishing(Timestamp::ZERO)).refuses(&cancel(DATA), "is in its final copy");
     moving(MoveCause::Drain, Phase::Copying).refuses(&cancel(DATA), "is due to a drain");
     let mut swarm = moving(MoveCause::Request, Phase::Copying);
     forbidden(swarm.ask("operator:bank", &cancel(DATA)));

@@ -37,7 +37,7 @@ fn one_privilege_in_an_operators_file_refuses_all_of_it() {
             "must be STACK_NAME",
         ),
         (|requested| requested.networks[0].subnet = "10.9.0.0/24".parse().ok(), "only an admin may choose"),
-        (|requested| requested.name = "bank".into(), "not one of the role"),
+        (|requested| requested.name = "bank".into(), "does not include the stack"),
     ];
     for (edit, text) in cases {
         let reason = forbidden(swarm.admit(&caller(SHOP), &deploying(shop(edit))));

@@ -14,6 +14,8 @@ use skep_store::View;
 
 /// Digits of an image's digest that are shown.
 const DIGEST_DIGITS: usize = 12;
+/// The field that a plan shows for a restart, which changes nothing else of a service.
+pub const RESTART_FIELD: &str = "tasks";
 
 #[derive(Default)]
 struct Changes(Vec<FieldChange>);
@@ -82,7 +84,7 @@ pub fn changes(view: &View, old: &ServiceSpec, new: &ServiceSpec) -> Vec<FieldCh
     changes.hidden("restart", old.task.restart != new.task.restart);
     changes.hidden("logging", old.task.log_driver != new.task.log_driver);
     if changes.0.is_empty() && old.task.force_update != new.task.force_update {
-        changes.shown("tasks", String::new(), "started again".to_owned());
+        changes.shown(RESTART_FIELD, String::new(), "started again".to_owned());
     }
     let is_unnamed = changes.0.is_empty();
     changes.hidden("other settings", is_unnamed);

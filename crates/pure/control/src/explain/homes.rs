@@ -79,7 +79,7 @@ impl ServiceContext<'_> {
         for volume in self.volumes() {
             let name = volume.name;
             if let Some(moving) = &volume.status.moving {
-                let tasks = if moving.is_finishing() { "are stopped for the last round" } else { "run meanwhile" };
+                let tasks = if moving.is_finishing() { "are stopped for the final copy" } else { "run meanwhile" };
                 let says = format!(
                     "The volume {name} has been moving to {} for {}. Its tasks {tasks}.",
                     self.host(&moving.to),

@@ -54,6 +54,8 @@ pub struct TimelineEntry {
     pub count: u64,
     /// For further crashes of a loop, the time of the first.
     pub loop_began: String,
+    /// True if another entry reports the same event. Such an entry is listed only for a query with a kind or a search.
+    pub is_detail: bool,
 }
 
 /// A manager's search in the logs that one host has.

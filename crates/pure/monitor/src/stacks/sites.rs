@@ -8,7 +8,7 @@ use skep_routes::config::{Config, Router};
 use skep_store::View;
 
 use crate::health::stopped;
-use crate::urls::{rank, url};
+use crate::urls::{front_page, rank};
 
 /// A rule that is served on several entry points has one row, with the HTTPS address if there is one.
 pub(super) fn routes(config: &Config, service: &str) -> Vec<RouteRow> {
@@ -19,7 +19,7 @@ pub(super) fn routes(config: &Config, service: &str) -> Vec<RouteRow> {
     let problem = problem.map_or("The proxy does not serve it.".to_owned(), |problem| stopped(&problem.text));
     let describe = |router: &Router| RouteRow {
         rule: router.rule_text.clone(),
-        url: url(config, router).unwrap_or_default(),
+        url: front_page(config, router).unwrap_or_default(),
         problem: if router.service.is_some() { String::new() } else { problem.clone() },
     };
     routers.into_iter().map(describe).collect()

@@ -1,6 +1,7 @@
 //! Writes the entries of the swarm's event history (`skep timeline`). Their sources are changes of the swarm's state,
 //! lines of the audit log, image builds and alerts.
 
+use skep_control::deploy_plan::fields::RESTART_FIELD;
 use skep_model::data::backup::{BackupRun, JobResult, SWARM_STATE, Work};
 use skep_model::data::volume::Volume;
 use skep_model::deploys::stack::{Origin, Revision, Stack};
@@ -68,6 +69,11 @@ pub fn of_docker_event(
     let name = attribute("name");
     let (text, tone) = sentences::event(kind, action, "", attributes);
     let made = |kind: EntryKind, text: &str| entry(view, at, kind, name, tone, text);
+    let is_deploying = |stack: &str| view.get::<Stack>(stack).is_some_and(|stack| stack.spec.is_busy(stack.status));
+    // A stack's own entries say that its deploy has failed and is rolled back.
+    let is_detail = !attribute("updatestate.new").is_empty()
+        && attribute("updatestate.new") != "updating"
+        && is_deploying(&stack_of(view, name));
     match (kind, change.map(|change| &change.object)) {
         ("stack", _) => {
             let revision = attribute("revision").parse().ok().and_then(|number| view.revision(name, number));
@@ -97,16 +103,18 @@ pub fn of_docker_event(
                     .into_iter()
                     .map(|change| change.field),
             );
-            let fields =
-                if fields.is_empty() { String::new() } else { format!(" {CHANGED_FIELDS} {}.", fields.join(", ")) };
+            let text = match &fields[..] {
+                [] => text.clone(),
+                [field] if field == RESTART_FIELD => format!("Service {name} was restarted"),
+                _ => format!("{text} {CHANGED_FIELDS} {}.", fields.join(", ")),
+            };
             // A stack's rollout has entries of its own.
-            let stack = view.get::<Stack>(crate::services::stack_of(new));
-            let is_deploy =
-                old.spec.task != new.spec.task && !stack.is_some_and(|stack| stack.spec.is_busy(stack.status));
-            Some(made(if is_deploy { EntryKind::Deploy } else { EntryKind::Service }, &format!("{text}{fields}")))
+            let is_deploy = old.spec.task != new.spec.task && !is_deploying(crate::services::stack_of(new));
+            let kind = if is_deploy { EntryKind::Deploy } else { EntryKind::Service };
+            Some(TimelineEntry { is_detail, ..made(kind, &text) })
         }
         ("service", _) if ["updating", "completed"].contains(&attribute("updatestate.new")) => None,
-        ("service", _) => Some(made(EntryKind::Service, &text)),
+        ("service", _) => Some(TimelineEntry { is_detail, ..made(EntryKind::Service, &text) }),
         _ => None,
     }
 }
@@ -275,6 +283,15 @@ pub fn of_audit_line(view: &View, at: Timestamp, who: &str, what: &str, name: &s
     if !["stack", "service", "secret", "config", "network", "volume"].contains(&noun) {
         made.stack.clear();
     }
+    made.is_detail = match what {
+        // The entries of a deploy name its author, and those of a host say that it has joined or become a manager.
+        "stack.deploy" | "stack.rollback" | "node.join" | "node.manages" | "node.manages-no-more" => true,
+        // These come with every new swarm or stack.
+        "settings.create" | "overlay-encryption.create" => true,
+        "network.create" => name == "ingress" || !made.stack.is_empty(),
+        "service.rollback" => who == "this node",
+        _ => false,
+    };
     Some(made)
 }
 

@@ -95,7 +95,9 @@ impl Query {
                 && is_part(&self.subject, &entry.stack));
         let search = self.search.to_lowercase();
         let mut texts = [&entry.text].into_iter().chain(&entry.lines);
+        let wants_details = !self.kinds.is_empty() || !self.search.is_empty();
         is_about
+            && (wants_details || !entry.is_detail)
             && (self.kinds.is_empty() || self.kinds.contains(&entry.kind))
             && texts.any(|text| text.to_lowercase().contains(&search))
     }

@@ -33,9 +33,9 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>) -> Option<MoveRow> {
     };
     let amount = format!("{} of {}", format_bytes(done_bytes), format_bytes(total_bytes));
     let (phase, mut progress) = match arrival {
-        _ if moving.is_finishing() => ("finishing", "last round, with its tasks stopped".to_owned()),
+        _ if moving.is_finishing() => ("finishing", "final copy, with its tasks stopped".to_owned()),
         _ if pair.is_some() => ("copying", format!("its second copy has {amount}")),
-        Some(ArrivalState::CaughtUp { .. }) => ("caught-up", format!("{amount}, ready for the last round")),
+        Some(ArrivalState::CaughtUp { .. }) => ("caught-up", format!("{amount}, ready for the final copy")),
         Some(ArrivalState::Copying { total_bytes: 0, .. }) => ("copying", format!("round {round}")),
         Some(ArrivalState::Copying { .. }) => ("copying", format!("round {round}, {amount}")),
         Some(ArrivalState::Failed(reason)) => ("copying", format!("failed: {reason}")),

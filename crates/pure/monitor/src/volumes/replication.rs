@@ -38,7 +38,7 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> O
             row.copies.extend(new_copy(view, volume, conversion));
             let goal = if pair.is_some() { "one copy" } else { "two copies" };
             let tasks = match conversion.finishing_since {
-                Some(_) => "are stopped for the last round",
+                Some(_) => "are stopped for the final copy",
                 None => "restart once, when its files are copied and no deploy is under way",
             };
             (ReplicationState::Converting, false, format!("It is being converted to {goal}. Its tasks {tasks}."))

@@ -150,7 +150,7 @@ fn a_move_shows_its_progress_and_then_the_copy_that_it_left() {
     );
     assert_eq!(
         progress(ArrivalState::CaughtUp { total_bytes: 2048, expected_pause: Duration::ZERO }),
-        "last round, with its tasks stopped, expected pause under a second"
+        "final copy, with its tasks stopped, expected pause under a second"
     );
 
     swarm.mark("n2", 2);

@@ -57,10 +57,7 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
     if volumes.is_empty() {
         removal::confirm(api, &stacks, flags.force).await?;
     } else if !flags.force {
-        consent::explain(&[format!(
-            "This removes the stack {stack}, and gives up THE DATA in {}.",
-            volumes.join(", ")
-        )]);
+        consent::explain(&[format!("This removes the stack {stack}, and THE DATA in {}.", volumes.join(", "))]);
         consent::ask()?;
     }
     let stopped = lifecycle::stop(api, stack, StopFlags { timeout: flags.timeout, ..StopFlags::default() }).await;

@@ -94,7 +94,7 @@ fn consequence(run: &Stored<'_, BackupRun>) -> String {
 fn move_obstacle(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
     let moving = volume.status.moving.as_ref()?;
     let reason = match moving.cause {
-        _ if moving.is_finishing() => "is in its last round; wait for its end, and then move it back",
+        _ if moving.is_finishing() => "is in its final copy; wait for its end, and then move it back",
         MoveCause::Request => return None,
         MoveCause::Drain => "is due to a drain; make its home active again",
         MoveCause::Constraint => "is due to a service's constraints; change those",

@@ -49,7 +49,7 @@ pub fn role_of(view: &View, identity: &GitIdentity, now: Timestamp) -> std::resu
 /// Checks a deploy from git before the repository is read.
 pub fn check_git_request(role: &Role, stack: &str, requested: &GitDeployRequest) -> Result<()> {
     if !may_deploy(role, stack) {
-        return Err(Denied::Forbidden(format!("the stack {stack:?} is not one of the role {role}")));
+        return Err(Denied::Forbidden(format!("the role {role} does not include the stack {stack:?}")));
     }
     let (transport, _) = requested.address.server().map_err(|invalid| Denied::BadRequest(invalid.0))?;
     if transport == Transport::Local && *role != Role::Admin {
@@ -133,7 +133,7 @@ pub(crate) fn follow(
 
 pub(crate) fn unfollow(request: &Request<'_>, stack: &str) -> Result<Admitted> {
     if !may_deploy(&request.caller.role, stack) {
-        return Err(Denied::Forbidden(format!("the stack {stack:?} is not one of the role")));
+        return Err(Denied::Forbidden(format!("your role does not include the stack {stack:?}")));
     }
     check_is_no_preview(request.view, stack)?;
     let removals = end_following(request.view, stack);
