@@ -1,5 +1,5 @@
-//! Wraps an archive of a Compose project's files in an image without a name. So the large files of a deploy travel
-//! between nodes in the same way as image layers (ADR 0033).
+//! Wraps an archive of a Compose project's files in an unnamed image. Nodes can then send each other the large files of
+//! a deploy in the same way as image layers (ADR 0033).
 
 use std::collections::BTreeSet;
 use std::fs;

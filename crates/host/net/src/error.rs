@@ -1,4 +1,5 @@
-//! Network errors in the words that Docker's tools read. The HTTP status follows from [`NetError::kind`].
+//! The errors of container networking. Their texts match Docker's, because tools parse them. [`NetError::kind`]
+//! determines an error's HTTP status.
 
 use std::io;
 

@@ -1,6 +1,6 @@
-//! Removes everything that the network side of skep made in this host's kernel, for when skep is removed from the host.
+//! Removes all networking that skep has set up in this host's kernel. This is used when skep is uninstalled.
 //!
-//! The list of networks stays on disk: the next daemon makes their bridges and rules again.
+//! The list of networks stays on disk, so a daemon that is started later recreates the networks' bridges and rules.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Facts about the machine that do not change while a process runs.
+//! Tells the machine's CPU architecture, and whether this process runs in a user namespace.
 
 use std::sync::LazyLock;
 

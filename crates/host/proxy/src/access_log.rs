@@ -1,5 +1,5 @@
-//! The access log, in Traefik's formats. A thread of its own writes it, and lines are dropped if that falls behind: a
-//! slow disk must not stop requests.
+//! The proxy's access log, in Traefik's formats. A separate thread writes the log. Lines are dropped if that thread
+//! falls behind, because a slow disk must not stop requests.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -1,5 +1,5 @@
-//! The proxy's threads. A request and its connections to backends stay on the thread of the client's connection,
-//! because passing it to another thread would cost more than serving it.
+//! The proxy's threads. A request is served entirely on the thread that owns the client's connection, because passing
+//! the request to another thread would cost more than serving it.
 
 use std::cell::Cell;
 use std::io;

@@ -1,5 +1,7 @@
-//! Sends spans and log records to an OpenTelemetry collector, as OTLP/HTTP with JSON. The standard `OTEL_*` variables
-//! configure it, as they do dockerd. Records are dropped while the collector is slow or absent.
+//! Sends spans and log records to an OpenTelemetry collector, as OTLP/HTTP with JSON.
+//!
+//! As in dockerd, the standard `OTEL_*` variables configure the export. Records are dropped while the collector is slow
+//! or absent.
 
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Finds those network aliases of a service that an operator may have chosen. An operator is a user whose role is
-//! limited to some stacks, so the routes of other stacks must not rely on these aliases.
+//! Finds the network aliases of a service that an operator (a user who is limited to some stacks) may have chosen.
+//!
+//! An operator must not be able to influence other stacks, so the proxy routes of other stacks must not rely on these
+//! aliases.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Decides which backup snapshots a caller may list. An operator sees only the snapshots of the operator's own stacks.
+//! Decides which backup snapshots a caller may list. An operator (a user who is limited to some stacks) sees only the
+//! snapshots of those stacks.
 
 use skep_model::Timestamp;
 use skep_model::data::backup::{SWARM_STATE, Snapshot, TargetSlot};

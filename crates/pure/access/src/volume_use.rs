@@ -1,5 +1,5 @@
-//! Finds the volumes that tasks and services use. A volume counts as used in any doubtful case, because the result
-//! decides who is affected by a write.
+//! Finds the volumes that tasks and services use. In case of doubt a volume counts as used, because admission relies on
+//! the result to tell whose data a request affects.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! Decides the timing of a worker's session with the leader: when to send a heartbeat, and when to give up a silent
 //! leader.
 //!
-//! The leader sends changes to this host's assignments incrementally. The module detects when one was missed.
+//! The leader sends changes to this host's assignments in numbered messages. This module also detects when a message
+//! was missed.
 //!
 //! Times are durations since any fixed moment, on a clock that never jumps.
 

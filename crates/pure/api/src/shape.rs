@@ -1,7 +1,7 @@
 //! Converts responses to the API version that the client asked for.
 //!
-//! Handlers always answer in the format of version 1.51, so a manager can also convert the answer of a node that runs
-//! an older release.
+//! Request handlers always answer in the format of version 1.51, and the conversion is a separate step. So a manager
+//! can also convert a response that it relays from a node with an older release of skep.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Changes to the store when a swarm is created, and when nodes join, connect, fall silent or change roles.
+//! Builds the store changes for the swarm's membership: when the swarm is created, and when a node joins, connects,
+//! falls silent or changes its role.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-//! Applies a namespace's `ResourceQuotas` to the pods that the leader adds by itself, as for autoscalers and
-//! `CronJobs`. The Kubernetes API checks the pods that a client asks for.
+//! Applies a namespace's `ResourceQuotas` to the pods that the leader adds by itself, for example for an autoscaler or
+//! a `CronJob`. The pods that a client asks for are checked by the Kubernetes API.
 
 use skep_model::kubernetes::workload::{PodMeasure, PodQuota};
 use skep_model::services::service::{Mode, Service};

@@ -1,5 +1,5 @@
-//! The reconcilers for resources, which are skep's own kinds of objects in the store. One example removes the records
-//! of expired dashboard sessions.
+//! The reconcilers for *resources*, which are skep's own kinds of objects in the store. For example, one reconciler
+//! removes the records of expired dashboard sessions.
 //!
 //! The reconcilers run when any resource has changed, at the times that they request with [`Plan::wake`], and whenever
 //! the leader reconciles everything.

@@ -1,4 +1,5 @@
-//! Decides which services skep's reverse proxy on each host routes requests to, on which networks, and on which ports.
+//! Computes the routing of skep's reverse proxy, which runs on each host: the services that get requests from the
+//! proxy, the networks that the proxy joins, and the ports that it opens.
 
 pub mod containers;
 pub mod external_names;

@@ -1,4 +1,5 @@
-//! Tests of device rules on cgroup v2, where our own BPF program enforces them instead of a controller.
+//! Tests that a container cannot open the host's devices on cgroup v2. That version has no device controller, so skep's
+//! own BPF program enforces the device rules.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Tests of the engine with real busybox containers, as root and without networks. They include the supervisor, which
-//! is the parent process of all containers.
+//! Tests of the container engine with real busybox containers, as root and without networks. The tests also cover the
+//! supervisor, which is the parent process of all containers.
 //!
 //! Every known pitfall of libcontainer, the runtime library, has a test here that is named after the pitfall.
 

@@ -1,6 +1,8 @@
-//! Image eviction: when the disk is nearly full, removes images that came from a registry or from another host, and
-//! outdated images that were built for a stack's earlier deploys. The module `choose` picks the images, and the caller
-//! says which images services and containers still need.
+//! Image eviction: removes images when the disk is nearly full.
+//!
+//! Two kinds of images may be evicted: images that came from a registry or from another host, and outdated images that
+//! were built for a stack's earlier deploys. The module `choose` picks the images, and the caller says which images
+//! services and containers still need.
 
 mod choose;
 

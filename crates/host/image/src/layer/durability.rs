@@ -3,8 +3,8 @@
 //! A layer is stored twice: as its blob (the archive), and as the files unpacked from the blob. A pull waits only until
 //! the blob is synced. That is quick, because the blob is one file whose writeback has already begun. The kernel writes
 //! the unpacked files in its own time. Later, one background sync of the file system covers all new layers, and each
-//! layer gets a marker file, `synced`. When the daemon starts, it judges each layer by that mark, and by the boot id
-//! that was recorded when the layer was unpacked:
+//! layer gets a *mark*, the file `synced`. When the daemon starts, it judges each layer by that mark, and by the boot
+//! id that was recorded when the layer was unpacked:
 //!
 //! | at a start, a layer has | it is |
 //! |---|---|

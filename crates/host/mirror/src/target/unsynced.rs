@@ -1,7 +1,7 @@
-//! Tracks the files and folders that a round of copying has changed, so that only they need to be synced to disk.
+//! Tracks the files and folders that a round (one pass of copying) has changed, so that only these are synced to disk.
 //!
-//! Syncing a file system also waits for every other writer on it, such as a busy database. A round that changed little,
-//! as a last round should, syncs only its own files and folders.
+//! Syncing a whole file system would also wait for every other writer on it, such as a busy database. So a round that
+//! has changed little syncs only its own files and folders. The last round of a copy is usually such a round.
 
 use std::collections::BTreeSet;
 use std::os::fd::AsFd;

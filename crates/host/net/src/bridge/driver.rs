@@ -1,4 +1,4 @@
-//! Bridges and their ports in the kernel. All functions block, and can be repeated.
+//! Creates and removes Linux bridges, and connects containers to them. All functions are blocking and idempotent.
 
 use std::io;
 use std::net::IpAddr;

@@ -1,6 +1,8 @@
-//! Macvlan and ipvlan networks: their containers have addresses of their own in the LAN of one of the host's
-//! interfaces, the parent. The host and these containers cannot reach each other; that is how macvlan works. Errors are
-//! those of libnetwork's driver.
+//! Connects containers to macvlan and ipvlan networks. Such a container gets its own address in the LAN behind one of
+//! the host's interfaces, which is called the *parent*.
+//!
+//! The host and these containers cannot reach each other; that is how macvlan works. The error messages match those of
+//! Docker's libnetwork.
 
 use std::io;
 use std::os::fd::AsFd;

@@ -1,5 +1,5 @@
-//! Options of macvlan and ipvlan networks: which interface is their parent, and how containers share it. Errors are
-//! those of libnetwork's driver.
+//! Parses the options of a macvlan or ipvlan network: which host interface the network uses (its *parent*), and how
+//! containers share that interface. The error messages match Docker's.
 
 use rtnetlink::packet_route::link::{IpVlanFlags, IpVlanMode, MacVlanMode};
 use skep_model::NetworkId;

@@ -1,4 +1,5 @@
-//! Firewall of bridge networks as one table, built from the networks and published ports.
+//! Builds the IPv4 firewall for bridge networks: one nftables table, computed from the networks and the published
+//! ports.
 //!
 //! ```text
 //! prerouting -300  to or from 127.0.0.0/8, from a bridge: drop (bridges accept such packets, see `driver`)

@@ -1,6 +1,8 @@
-//! Removes tracked connections to backends that are gone. Conntrack would keep sending their packets there.
+//! Removes the conntrack entries of connections to backends that are gone. Otherwise the kernel would keep sending the
+//! packets of these connections to the old backends.
 //!
-//! It also aborts the clients' sockets. A client that waits for an answer sends nothing, and so gets no reset.
+//! This module also aborts the clients' sockets, because a client that waits for an answer sends nothing, and so would
+//! never get a reset.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,8 +1,9 @@
-//! Adds bridges to a zone of firewalld, which rejects packets from interfaces without one.
+//! Adds skep's bridges to a firewalld zone, because firewalld rejects packets from an interface that is in no zone.
 //!
-//! Other programs cannot change firewalld's table (`NftablesTableOwner`), so skep asks over D-Bus, as Docker does: for
-//! the zone `docker` if a Docker Engine has left one, otherwise for `trusted`, which every firewalld has. The change is
-//! not saved. A reload of firewalld forgets it and changes firewalld's table; skep notices that and asks again.
+//! Other programs cannot change firewalld's nftables table (`NftablesTableOwner`), so skep sends firewalld a request
+//! over D-Bus, as Docker does. skep uses the zone `docker` if a Docker Engine has left that zone behind. Otherwise skep
+//! uses `trusted`, which every firewalld has. The change is not saved, so a reload of firewalld undoes it. skep notices
+//! the reload, because firewalld's table changes, and repeats the request.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;

@@ -7,7 +7,7 @@
 //! - [`settings`]: does the same for causes outside nftables;
 //! - [`input`]: finds the rules that close the host's own ports, such as the proxy's.
 //!
-//! Decides what is needed where others filter. Our own rules for what may reach a container are in
+//! This module deals only with other programs' firewalls. skep's own rules for what may reach a container are in
 //! [`crate::bridge::rules`]. Rules that an administrator wrote are read and never changed.
 
 pub(crate) mod firewalld;

@@ -14,7 +14,7 @@
 //!
 //! An ICMP error quotes the packet that caused it; the quoted addresses are rewritten, too. All this keeps no state.
 //!
-//! Decides addresses and rules. Must not know who the endpoints are.
+//! This module computes the aliases and the rewriting rules. It must not know what the endpoints belong to.
 
 use std::net::Ipv4Addr;
 

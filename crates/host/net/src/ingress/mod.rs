@@ -6,16 +6,16 @@
 //!   client <- host:8080 <-------- ing-<tag> <-(same host's MAC)--- task
 //! ```
 //!
-//! The host has an interface on the ingress network, called its *leg*. A connection to a published port goes through it
-//! to a task on any host, and keeps its client's address and port. The task answers through the host that forwarded the
-//! connection, which it recognizes by the MAC ([`task`]). The host's own namespace sees the ingress network under
-//! translated addresses, so that it hides no network of the host ([`alias`]).
+//! The host has an interface on the ingress network, called its *leg*. A connection to a published port goes through
+//! the leg to a task on any host, and keeps its client's address and port. The task answers through the host that
+//! forwarded the connection, and recognizes that host by its MAC ([`task`]). The host's own namespace sees the ingress
+//! network under translated addresses, so that the ingress subnet cannot clash with a network of the host ([`alias`]).
 //!
 //! The module `relay`, a userland proxy, carries what nftables cannot forward: all traffic of IPv6 clients, TCP
 //! connections to ports whose tasks want a PROXY protocol header, and traffic to backends outside the swarm.
 //!
-//! Decides the rules ([`rules`]), the leg ([`leg`]) and the reserved ports (`reserve`). Must not know which services
-//! there are.
+//! This module builds the nftables rules ([`rules`]), creates the leg ([`leg`]) and reserves the published ports
+//! (`reserve`). It must not know which services there are.
 
 pub mod alias;
 mod host_pods;

@@ -12,7 +12,8 @@
 //!     meta l4proto udp th dport 4789 @th,96,24 { 0x1001, 0x1002 } ip saddr 10.91.0.1 notrack }
 //! ```
 //!
-//! The rules hold for all addresses of this host, since VXLAN listens on all of them. Forwarded frames are not ours.
+//! The rules hold for all addresses of this host, since VXLAN listens on all of them. Frames that this host only
+//! forwards to another host are left alone.
 //!
 //! Each connection inside an overlay gets its own UDP source port in the outer VXLAN packets. Tracking these packets
 //! would cost time, and entries in the host's connection table, which can fill up. A firewall rule that accepts all

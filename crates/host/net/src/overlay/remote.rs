@@ -1,5 +1,7 @@
-//! Remote endpoints as static entries of a VXLAN link: address to MAC, and MAC to host. On a network with IPv6, an
-//! endpoint's IPv6 address has an entry, too.
+//! Tells an overlay's VXLAN link where the endpoints on other hosts are.
+//!
+//! Each such endpoint gets two static entries: one maps its IP address to its MAC, and one maps the MAC to its host. On
+//! a network with IPv6, the endpoint's IPv6 address has an entry, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,5 @@
-//! Encrypted overlays: their frames travel between hosts sealed (encrypted and authenticated), not over a VXLAN link.
+//! The tunnel that carries encrypted overlays between hosts, in place of a VXLAN link. The tunnel *seals* each frame,
+//! which means that it encrypts and authenticates the frame.
 //!
 //! ```text
 //!   overlay namespace            skep-tunnel                                  host namespace

@@ -1,7 +1,10 @@
-//! A relay between the UDP tunnel and the daemon's TLS connection to a peer. The relay is a UDP socket on loopback,
-//! which the tunnel treats as another address of that peer.
+//! Lets the encrypted tunnel between hosts use a TLS connection where UDP is blocked.
 //!
-//! The connection carries batches: encrypted datagrams, each preceded by its length (two bytes, big-endian).
+//! This module passes datagrams between the tunnel and the daemon's TLS connection to a peer. It does so through a UDP
+//! socket on loopback, which the tunnel treats as another address of that peer.
+//!
+//! The TLS connection carries batches of encrypted datagrams. Each datagram is preceded by its length (two bytes,
+//! big-endian).
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -1,5 +1,8 @@
-//! The extra steps for a request or a TCP connection to a service that is autoscaled or has a canary: waking the
-//! service, choosing between the canary and the old tasks, and counting the result.
+//! The proxy's extra steps for a request or a TCP connection to a service that is autoscaled or has a canary (a new
+//! version on trial).
+//!
+//! The proxy wakes the service if it is scaled to zero, chooses between the canary and the old tasks, and counts the
+//! result.
 
 use std::net::IpAddr;
 use std::sync::Arc;

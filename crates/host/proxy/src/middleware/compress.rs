@@ -1,4 +1,4 @@
-//! Compresses responses. Each piece is flushed, so that streams of events keep flowing.
+//! Compresses responses. Each chunk of a body is flushed at once, so that event streams are not held up.
 
 use std::io::{self, Write};
 

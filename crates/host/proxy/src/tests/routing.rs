@@ -1,4 +1,4 @@
-//! Tests of which service gets a request, and what its task is told about the client.
+//! Tests of which service the proxy sends a request to, and of what the proxy tells the backend about the client.
 
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -1,5 +1,5 @@
-//! A backend: one task, or one server outside the swarm. Connects to it, and probes it, so that the proxy notices a
-//! dead host sooner than the leader does.
+//! A backend of the proxy: one task, or one server outside the swarm. The proxy connects to the backend and probes it,
+//! and so notices a dead host sooner than the swarm's leader does.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};

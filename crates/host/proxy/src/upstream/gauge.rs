@@ -1,5 +1,5 @@
-//! Counts the requests of a service that is autoscaled or has a canary. While the service is scaled to zero, it holds
-//! requests until a task is ready.
+//! Counts the requests to a service that is autoscaled or has a canary (a new version on trial). If the service is
+//! scaled to zero, this module also holds the requests until a task is ready.
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,5 +1,5 @@
-//! Active health checks of backends, which the labels `loadbalancer.healthcheck.*` set up. Every host's proxy runs its
-//! own.
+//! Active health checks of backends, as configured by the labels `loadbalancer.healthcheck.*`. The proxy on each host
+//! runs these checks independently.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,7 +1,7 @@
 //! Packs a folder into a tar, and fails if the folder changes meanwhile.
 //!
-//! The folder is walked three times: for a survey, to pack it, and to check it. If the last walk finds every entry as
-//! the first did, no entry changed in between. Only then does the tar get its end marker.
+//! The folder is walked three times. The first walk records the state of every entry, the second writes the tar, and
+//! the third compares each entry with its recorded state. The tar gets its end marker only if no entry has changed.
 
 use std::collections::HashMap;
 use std::fs::File;

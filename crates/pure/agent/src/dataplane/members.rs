@@ -1,7 +1,7 @@
 //! The services, tasks and containers on one network, with their DNS names and load balancers.
 //!
-//! They are updated incrementally when the leader sends changes. So for a new task, a host recomputes only that task's
-//! service.
+//! These lists are updated incrementally when the leader sends changes. So for a new task, a host recomputes only that
+//! task's service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

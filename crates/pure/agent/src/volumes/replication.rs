@@ -1,7 +1,8 @@
 //! Decides a host's next step for its copy of a replicated volume, which DRBD mirrors between two hosts (ADR 0054).
 //!
-//! After a failure, the leader chooses which of the two copies stays in use. That choice is safe because every host
-//! keeps these rules:
+//! After a failure, the leader chooses which of the two copies stays in use. DRBD may freeze writes until then. The
+//! leader sends each host an *order*, which names a phase. In the phase `Alone`, one copy goes on without the other.
+//! The leader's choice is safe because every host keeps these rules:
 //!
 //! 1. The host never carries out an order of the leader that is older than the last order it has carried out.
 //! 2. The host resumes frozen writes, or forces its copy to be DRBD's primary, only in the phase `Alone`, and only

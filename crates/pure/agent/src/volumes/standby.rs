@@ -1,5 +1,7 @@
-//! Decisions about warm standbys, the spare copies of volumes on a second host (ADR 0031): which volumes a host updates
-//! together, how often, and which host may read the original.
+//! Decisions about warm standbys, which are spare copies of volumes on a second host (ADR 0031).
+//!
+//! This module decides which standbys a host updates together, and how often. It also decides which host may read a
+//! volume in order to update the volume's standby.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Patches a file so that the YAML parser accepts the invalid YAML that Docker Compose accepts: a lone dash in
 //! `[tar, -f, -]`, `\'` in double quotes, and a comment directly after a quote or bracket.
 //!
-//! A space is inserted before such a comment. The other characters are replaced by Unicode noncharacters, so that no
+//! A space is inserted before such a comment. The lone dash and `\'` are masked with Unicode noncharacters, so that no
 //! column moves, and are restored in the parsed value.
 
 use granit_parser::{ErrorKind, Parser, StrInput};

@@ -1,5 +1,7 @@
-//! Allocates a subnet and a VXLAN id for each network. It also gives each node an address on the ingress network and on
-//! each network of the reverse proxy, and a unique number that identifies the node in the routing mesh.
+//! Allocates a subnet and a VXLAN id for each network.
+//!
+//! This module also gives each node an address on the ingress network and on each network that the reverse proxy uses.
+//! Each node also gets a unique number, which identifies the node in the routing mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! Runs a deploy on a scratch store, with nodes that obey at once and tasks that never fail, and notes what happens to
-//! the tasks.
+//! Simulates a deploy for its dry run, and records what happens to the tasks. The simulation uses a scratch copy of the
+//! store, in which nodes obey at once and tasks never fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 

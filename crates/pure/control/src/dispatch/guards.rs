@@ -1,5 +1,5 @@
-//! Adds fencing instructions to a host's assignments. They keep a task that must be the only writer of its storage from
-//! running at the same time as the task that it replaces.
+//! Adds fencing instructions to a host's assignments. Some tasks must be the only writer of their storage. The
+//! instructions keep such a task and its replacement from running at the same time.
 //!
 //! The host carries out these instructions in `agent::guard`.
 

@@ -1,7 +1,7 @@
 //! Chooses the TLS keys, ACME challenges and files that a host's proxy gets.
 //!
-//! They are sent as secrets, which the proxies of all releases understand. The keys of ACME accounts and of certificate
-//! authorities never leave the managers.
+//! This data is sent in the form of ordinary secrets, because the proxy of every skep release understands that form.
+//! The keys of ACME accounts and of certificate authorities never leave the managers.
 
 use std::collections::BTreeSet;
 

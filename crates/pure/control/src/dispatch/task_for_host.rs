@@ -1,4 +1,4 @@
-//! Completes a task just before the leader sends the task to its host.
+//! Adds some last details to a task just before the leader sends the task to its host.
 //!
 //! Every task gets the image for the host's CPU architecture. A task of `skep deploy` may also get:
 //!

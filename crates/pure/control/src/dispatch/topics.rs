@@ -1,4 +1,4 @@
-//! Finds the nodes of a large swarm whose assignments may have changed because of a set of events. [`Affected`] says
+//! Works out which nodes of a large swarm may need new assignments after some events in the store. [`Affected`] says
 //! how soon these nodes are sent their new assignments.
 //!
 //! This selection exists only to save work, so it is always correct to select all nodes. An event selects all nodes

@@ -1,4 +1,5 @@
-//! Chooses the advice for a task that has ended, by its error.
+//! Chooses the advice that `skep explain` gives about a task that has ended. The advice depends on the task's error
+//! message.
 
 use skep_model::containers::reference::Reference;
 use skep_model::monitoring::explain::Topic;

@@ -1,5 +1,7 @@
-//! Decides which tasks are not replaced while their node is down. The desired state of such a task stays `running`, so
-//! its host lets it run, and it counts as running again when the node returns.
+//! Decides which tasks wait for their node while that node is down, instead of being replaced.
+//!
+//! The desired state of such a task stays `running`. So the node does not stop the task, and the task counts as running
+//! again when the node returns.
 
 use skep_model::nodes::node::{Availability, NodeState};
 use skep_model::services::service::Service;

@@ -1,4 +1,5 @@
-//! Replicated services: keeps the wanted number of slots.
+//! The orchestrator for replicated services: adds and removes slots until a service has one slot for each wanted
+//! replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 

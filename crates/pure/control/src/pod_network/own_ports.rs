@@ -1,5 +1,5 @@
-//! Handles pods on the host's network that listen on the same port that their `LoadBalancer` Service publishes. Finds
-//! that Service, so that the Service and the pods can share the port.
+//! Finds the `LoadBalancer` Service that publishes the same port on which its own pods listen, when these pods use the
+//! host's network. The Service and the pods can then share the port.
 
 use skep_model::Labels;
 use skep_model::kubernetes::pod_identity::PodIdentity;

@@ -1,8 +1,8 @@
 //! Decides where skep's reverse proxy sends the requests for a Kubernetes Service of the type ExternalName.
 //!
-//! The proxy can reach its host and every namespace. An operator (a user with limited rights) may edit the Services
-//! behind an admin's route, and could point such a Service at any of these places. So the proxy uses an external name
-//! outside the Service's own namespace only if an admin has set that name.
+//! The proxy can connect to its own host and to every Kubernetes namespace. An operator (a user with limited rights)
+//! may edit the Services behind an admin's route, and could point such a Service at any of these places. So the proxy
+//! uses an external name outside the Service's own namespace only if an admin has set that name.
 
 use skep_model::kubernetes::route_set::{ApprovedName, RouteBackend, service_of_host};
 use skep_model::kubernetes::services::ClusterService;

@@ -1,5 +1,6 @@
-//! Decides when the reverse proxy hands a domain over from a service of one stack to another service, which has asked
-//! for the domain with a label.
+//! Decides when the reverse proxy switches a domain from one service (the *giver*) to another (the *taker*).
+//!
+//! The taker asks for the giver's domains with a label. The giver keeps the domains until the taker is up.
 
 use skep_model::ServiceId;
 use skep_model::monitoring::verdict::TAKE_LABEL;

@@ -1,8 +1,8 @@
 //! Chooses a node for a task when other services must run on the same node because of an affinity.
 //!
 //! These other services are the task's *followers*. A node with room for the task and its followers together is
-//! preferred. Among nodes that are equal in this respect, a node is preferred where followers already run without a
-//! task of this service.
+//! preferred. Among nodes that are equal in this respect, the scheduler prefers a node that already runs followers but
+//! no task of this service.
 
 use std::cmp::Reverse;
 

@@ -1,5 +1,7 @@
-//! The steps of a deploy that concern volumes: a backup before a deploy that can change their data, and a restore in a
-//! rollback that also brings the old data back (ADR 0043).
+//! The steps of a deploy that concern volumes (ADR 0043).
+//!
+//! A deploy that can change the data in volumes first makes a backup. A rollback that is asked to bring back the old
+//! data runs a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Judges the tasks of a service's present spec: how many run, since when, and whether they have failed.
+//! Judges a service's health during a deploy. Only the tasks with the service's present spec count: how many of them
+//! run, since when, and whether they have failed.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

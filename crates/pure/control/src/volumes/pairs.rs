@@ -1,5 +1,5 @@
-//! Read-only queries about replicated volumes (ADR 0054), such as why a volume's tasks cannot start. They read the
-//! swarm's stored records of the volumes, and the hosts' reports.
+//! Read-only queries about replicated volumes (ADR 0054), such as why a volume's tasks cannot start. The answers come
+//! from the swarm's stored records of the volumes, and from the hosts' reports.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Working copies of the swarm's records of volumes, which the leader edits during one reconciliation pass. They also
-//! answer queries, such as whether a volume's node is up and has the data.
+//! Working copies of the swarm's records of volumes, which the leader edits during one reconciliation pass.
+//!
+//! The module also has queries on a record, such as whether the volume's node is up and has the data.
 
 use std::collections::BTreeMap;
 

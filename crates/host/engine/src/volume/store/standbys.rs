@@ -1,9 +1,9 @@
-//! Stores *standbys*: regularly updated copies of other hosts' volumes, which no container can mount (ADR 0031). The
-//! methods block.
+//! Stores *standbys*: regularly updated copies of other hosts' volumes, which no container can mount (ADR 0031). All
+//! methods here are blocking.
 //!
-//! Each standby is a directory in `volumes/.standby`, laid out like a volume. A single file in that folder records the
-//! last update of every standby. So one rename of that file commits an update of several volumes together. The caller
-//! fills each standby's `_data`, and keeps the journal that rolls back an uncommitted update.
+//! Each standby is a directory in `volumes/.standby`, laid out like a volume. One file, `.updates.json`, records the
+//! last update of every standby. So one rename of that file commits an update of several standbys together. The caller
+//! copies the files into each standby's `_data` directory, and is responsible for rolling back an uncommitted update.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,9 +1,9 @@
-//! When a project moves from `docker compose up` to a skep deploy, renames each of its anonymous volumes to the named
-//! volume that the deploy uses instead.
+//! Keeps the data in a project's anonymous volumes when the project moves from `docker compose up` to `skep deploy`.
+//! Each such volume is renamed to the named volume that the deploy uses in its place.
 //!
 //! Only the Compose container records which service and path an anonymous volume belongs to, and `docker compose down`
 //! removes that container. So this module stores a small record under the name of the future volume. The record says
-//! which anonymous volume Compose used last. The methods block.
+//! which anonymous volume Compose used last. All methods here are blocking.
 
 use std::fs;
 

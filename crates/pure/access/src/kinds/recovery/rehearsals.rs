@@ -1,8 +1,8 @@
-//! Admits two commands for a swarm that was restored from a backup. One command retries the failed steps of the
-//! recovery.
+//! Admits two commands for a swarm that is being recovered from a backup. The first command retries the recovery's
+//! failed steps.
 //!
-//! The other command ends a *rehearsal*, which is a trial recovery. It declares the restored swarm to be the production
-//! swarm.
+//! The second command applies to a *rehearsal*, which is a recovery that was started only as a test. The command ends
+//! the rehearsal, and declares the recovered swarm to be the production swarm.
 
 use skep_model::Timestamp;
 use skep_model::data::backup::{Recovery, RecoveryStep, StepState, Target};

@@ -1,4 +1,5 @@
-//! Stops, starts and restarts a stack's services, and looks for their newer images (ADR 0050).
+//! Admits the commands that stop, start or restart a stack's services, or that check for newer images of these services
+//! (ADR 0050).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Optimistic locking between users and the leader, so that neither overwrites the other's changes to a stack's
 //! services.
 //!
-//! Every such write, by a user or by the leader, also includes the stack's own record in the store. So the later of two
-//! concurrent writes is refused, and is then computed again from the new state.
+//! Every change to a stack's services, by a user or by the leader, also includes the stack's own record in the store.
+//! So the later of two concurrent changes is refused, and is then computed again from the new state.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Finds the databases that a deploy moves to a major version which cannot read the existing data files. Plans the
-//! conversion of that data (ADR 0058).
+//! Detects when a deploy would upgrade a database server to a major version that cannot read the existing data files,
+//! and plans the conversion of that data (ADR 0058).
 
 use std::collections::BTreeMap;
 

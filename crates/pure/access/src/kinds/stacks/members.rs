@@ -1,7 +1,7 @@
 //! Joins the services of a deploy into pods, which are tasks with several containers.
 //!
-//! Up to this step each container is treated as a separate service, so that it gets its image, secrets and files in the
-//! usual way.
+//! The earlier steps of a deploy treat each container as a separate service, so that the container gets its image,
+//! secrets and files in the usual way.
 
 use std::borrow::Cow;
 

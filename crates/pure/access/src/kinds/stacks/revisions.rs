@@ -1,5 +1,5 @@
-//! The last step of admitting a deploy: stores the checked services as a new revision for the leader to roll out,
-//! unless nothing would change.
+//! The last step of admitting a deploy: stores the checked service specs as a new *revision* (version) of the stack,
+//! which the leader then rolls out. No revision is made if nothing would change.
 
 use skep_model::deploys::automation::cron::is_one_off;
 use skep_model::deploys::stack::chores::ServiceStop;

@@ -1,5 +1,5 @@
-//! The checks and adjustments for each service spec in a new revision, whether the spec comes from a Compose file or
-//! from an older revision.
+//! Checks and adjusts each service spec of a deploy or a rollback. The same rules apply whether the spec comes from a
+//! Compose file or from an earlier deploy.
 
 use skep_model::data::volume_owner::CONFINED_LABEL;
 use skep_model::deploys::stack::StackService;

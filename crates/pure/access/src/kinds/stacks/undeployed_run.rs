@@ -1,8 +1,8 @@
-//! Admits a one-off run (`skep run`) of a service that is not deployed in the requested form, because the service is in
-//! a Compose profile or has a new build (ADR 0050).
+//! Admits a one-off run (`skep run`) that cannot simply copy a deployed service (ADR 0050). This happens when the
+//! service is in a Compose profile that is not deployed, or has a newly built image.
 //!
-//! Such a run needs the project's files. The project's services are authorized as in a deploy, but the stack gets no
-//! new revision, and the run must not affect any deployed service.
+//! Such a run needs the Compose project's files. The project's services are authorized as in a deploy, but they are not
+//! deployed, and the run must not affect any deployed service.
 
 use skep_model::ServiceId;
 use skep_model::containers::shipped::{Archive, Shipped};

@@ -1,7 +1,7 @@
 //! Finds the backup snapshots for a rollback that restores a stack's data as well as its services (ADR 0043).
 //!
-//! A rollback returns to an old revision of the stack. The right snapshots were taken by a later deploy, before that
-//! deploy changed the old revision's data.
+//! A rollback returns to an old *revision*, which is the stack as an earlier deploy left it. The matching snapshots are
+//! those that a later deploy took just before it changed that revision's data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

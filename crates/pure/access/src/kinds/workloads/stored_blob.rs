@@ -1,4 +1,4 @@
-//! Secrets and configs as one type, so that their rules are written once.
+//! One type for both secrets and configs, so that the admission rules for the two need to be written only once.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Moves a replicated volume. The target node first gets the second copy, and the two copies then swap roles, so
-//! nothing has to be copied while the tasks are stopped.
+//! Moves a replicated volume, which has a live copy and a mirror, to another node.
+//!
+//! The mirror is first placed on the target node. The two copies then swap roles, so nothing has to be copied while the
+//! tasks are stopped.
 
 use skep_access::block_copies::copy_of;
 use skep_model::Timestamp;

@@ -1,5 +1,5 @@
-//! Chooses which of a replicated volume's two copies continues after a failure. The choice may rest on a mere timeout
-//! only if both copies have every write.
+//! Chooses which of a replicated volume's two copies continues after a failure. If one host does not answer, the other
+//! host's copy is chosen only if that copy is known to have every write.
 //!
 //! The *home* is the copy that the tasks use, and the *second* is its mirror. A host's report counts only if the host
 //! has obeyed the leader's latest order and disconnected from the other host. From then on the other host cannot change
@@ -9,7 +9,8 @@
 //!
 //! - An unbroken home has every write, because each write went through the home.
 //! - An unbroken second that was in sync has every write too. The reason is that the home freezes its writes when it
-//!   loses a second that is in sync. The writes resume only when the leader orders the phase `Alone`.
+//!   loses a second that is in sync. The writes resume only when the leader orders the home to go on alone (the phase
+//!   `Alone`).
 //! - A copy whose disk was attached again may have missed writes, even if the copy is consistent. The reason is that
 //!   DRBD, on either side, drops a failed disk and continues without asking the leader.
 //! - A copy that is behind has begun to catch up from the other copy, so the other copy has every write.

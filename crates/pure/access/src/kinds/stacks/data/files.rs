@@ -1,7 +1,7 @@
 //! Checks the files of a Compose project that a deploy would copy into a volume.
 //!
-//! Files that the user has edited are copied, but the deploy must not replace, remove or mix with files that tasks have
-//! written.
+//! The deploy copies the files that the user has edited. But it must not replace or remove files that tasks have
+//! written, or mix the project's files with them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Fills the volumes of a new preview stack from the last backup of the production stack.
+//! Fills the volumes of a new preview (a disposable copy of a stack) from the last backup of the production stack.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Collects the results of the data-loss checks: the reasons to refuse a write, and the sentences that tell the user
-//! what it does to data.
+//! Collects the results of the data-loss checks: the reasons to refuse a request, and the messages that tell the user
+//! how the request affects stored data.
 
 use std::collections::BTreeSet;
 

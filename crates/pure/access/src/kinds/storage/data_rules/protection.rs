@@ -1,4 +1,4 @@
-//! Finds a write that weakens the backup policy of a volume.
+//! Detects a change to a service that would weaken the backup policy of a volume.
 //!
 //! The labels of a service and of its mounts set this policy. A new label counts as a deliberate choice of the user. A
 //! return to the service's earlier labels does not, because it is usually a side effect of a rollback, or of a deploy

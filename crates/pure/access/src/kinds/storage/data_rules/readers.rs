@@ -1,5 +1,5 @@
-//! Finds the paths in a service's containers that would no longer lead to their data after a write, for example because
-//! a mount was removed.
+//! Detects when a change to a service would cut a path in its containers off from the data that is stored there now,
+//! for example by removing a mount.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! Refuses a write that would run a second server on files that another server already writes to, such as two databases
-//! on one volume.
+//! Refuses a request that would make two servers write to the same files, such as two databases on one volume.
 
 use std::time::Duration;
 
