@@ -1,5 +1,5 @@
-//! Load generator: clients send requests to hosts in turn at a steady pace, each on a connection of its own. It records
-//! response times and lost requests.
+//! A load generator. Its clients send requests at a steady pace to the hosts in turn, with a new connection for each
+//! request. The generator records response times and lost requests.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,5 @@
-//! The settings of SeaweedFS and OpenSSH as backup targets, for tests and benchmarks.
+//! Scripts and settings that set up two servers for storing backups in tests and benchmarks: SeaweedFS for S3, and
+//! OpenSSH for SFTP.
 
 pub const ACCESS_KEY: &str = "test-access-key";
 pub const SECRET_KEY: &str = "test-secret-key";

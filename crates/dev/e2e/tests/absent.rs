@@ -1,4 +1,5 @@
-//! Features that skep lacks: each answers with status 501 and a sentence that says so, and changes nothing.
+//! Tests of requests for Docker features that skep lacks. Each request must get status 501 with a message that says the
+//! feature is missing, and must change nothing.
 
 use skep_e2e::Lab;
 

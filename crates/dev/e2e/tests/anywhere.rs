@@ -1,4 +1,4 @@
-//! Tests of workers behind home routers, with the setting `network.anywhere`.
+//! Tests of the setting `network.anywhere`, which lets workers be part of a swarm from behind the NAT of a home router.
 
 use std::time::Duration;
 

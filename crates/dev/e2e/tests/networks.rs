@@ -1,4 +1,4 @@
-//! Tests of bridge networks of one host: names, isolation, publishing.
+//! Tests of bridge networks on one host: DNS names of containers, isolation between networks, and published ports.
 
 use std::net::UdpSocket;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Invalid specs: each is refused with Docker's status and text, and the service stays as it was.
+//! Tests that skep refuses an invalid service spec with the same HTTP status and error message as Docker, and leaves
+//! the service unchanged.
 
 use std::time::Duration;
 

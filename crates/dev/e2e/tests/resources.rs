@@ -1,4 +1,5 @@
-//! Tests of the devices, cgroups and images that a container is given.
+//! Tests of a container's devices (CDI), its cgroup parent, its disk I/O limits, and mounts of other images into the
+//! container.
 
 use serde_json::json;
 use skep_e2e::Lab;

@@ -1,4 +1,5 @@
-//! Stack files of well-known Swarm tutorials (`stacks/`, as they are printed there), deployed by the stock CLI.
+//! Tests that the stock docker CLI can deploy the stack files of well-known Swarm tutorials on skep. The folder
+//! `stacks/` has unchanged copies of those files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Tests of forming a swarm: init, join, tokens, node ls and leave, and refusals.
+//! Tests of forming a swarm with `docker swarm init`, `join` and `leave`, including join tokens, `docker node ls`, and
+//! joins that must be refused.
 
 use serde_json::{Value, json};
 use skep_e2e::api::{Answer, call};

@@ -1,4 +1,4 @@
-//! `skep node drain`, `skep node activate` and `skep upgrade`, with the examples of the manual.
+//! Tests of `skep node drain`, `skep node activate` and `skep upgrade`. The tests run the examples from the manual.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Disks of lab hosts: file systems with a size limit, so that a test can fill one without harm to this machine. A disk
-//! survives its host, as real ones do, and is removed with the lab.
+//! Disks for the hosts of a *lab* (a test cluster on one machine). Each disk is a file system with a size limit, so a
+//! test can fill it safely. A disk outlives its host, and is removed with the lab.
 //!
 //! There are two kinds of disk. A tmpfs keeps everything that was written. An ext4 on a loop device loses unsynced
 //! writes in a simulated power failure.

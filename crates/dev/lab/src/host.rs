@@ -1,7 +1,7 @@
-//! The process with pid 1 on a lab host. It sets up the mount namespace, starts the daemon, restarts the daemon after a
-//! crash or on request, and reaps orphans. The host ends when this process ends.
+//! The process with pid 1 on each host of a test cluster. It sets up the mount namespace, starts the daemon, restarts
+//! the daemon after a crash or on request, and reaps orphans.
 //!
-//! This is the body of the hidden command `skep lab-host`, a process with one thread.
+//! The host ends when this process ends. The process has one thread, and runs as the hidden command `skep lab-host`.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::{CommandExt, ExitStatusExt};

@@ -1,7 +1,7 @@
 //! Simulated home routers with NAT: the hosts behind a router share one address, and only replies are let in.
 //!
-//! A router has a network namespace of its own. On the lab's switch, the router takes the port and the address of the
-//! first host behind it. The router keeps running when its hosts are killed.
+//! A router has a network namespace of its own. It is connected to the test cluster's virtual switch in place of the
+//! first host behind it, and takes that host's address. The router keeps running when its hosts are killed.
 
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;

@@ -1,5 +1,5 @@
 //! Waits until services are healthy again after a start, a restart or a restore. The manager decides when a service is
-//! back; this module polls it and shows the progress.
+//! healthy. This module polls the manager and shows the progress.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! `--format` and `--quiet`, as docker has them.
+//! Implements the flags `--format` and `--quiet`, which work as in the docker CLI.
 
 use std::io::{self, Write};
 

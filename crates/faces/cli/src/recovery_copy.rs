@@ -1,5 +1,7 @@
-//! Manages the copy of the backups' recovery key that `skep setup` keeps on this machine. An earlier key is kept when a
-//! new key is stored, and the user is warned when the copy is out of date.
+//! Manages this machine's copy of the *recovery key*, the password that encrypts the swarm's backups. `skep setup`
+//! makes the copy.
+//!
+//! When a new key is stored, the earlier key is kept too. The user is warned when the copy is out of date.
 
 use std::io;
 use std::path::{Path, PathBuf};

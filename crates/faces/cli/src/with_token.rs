@@ -1,7 +1,7 @@
 //! `skep with-token`: runs a program that cannot send an API token, and adds the user's token to the program's API
 //! requests.
 //!
-//! For example, buildx ignores the `HttpHeaders` in docker's `config.json`.
+//! buildx is such a program: it ignores the `HttpHeaders` in docker's `config.json`, which would carry the token.
 
 use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt;

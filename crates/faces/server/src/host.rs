@@ -1,4 +1,4 @@
-//! Facts about the machine for `/info`, from /proc.
+//! Reads details of this host for `GET /info`, such as its kernel version, operating system and cgroup version.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! This host's metrics for Prometheus, with the names of dockerd, swarmkit and Traefik.
+//! This host's metrics for Prometheus. The metrics have the same names as those of dockerd, swarmkit and Traefik.
 
 mod automation;
 mod loops;

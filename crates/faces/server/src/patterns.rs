@@ -1,4 +1,4 @@
-//! Filters whose values are regular expressions, such as `name=^web$`.
+//! Matches the filters of list requests whose values are regular expressions, as in `docker ps --filter name=^web$`.
 
 use regex::Regex;
 use skep_api::Filters;

@@ -1,5 +1,5 @@
-//! The command line. `skep daemon` takes dockerd's flags, so that a unit or harness made for dockerd starts it
-//! unchanged.
+//! Defines the command line of `skep`. `skep daemon` accepts dockerd's flags, so a systemd unit or a test harness that
+//! was written for dockerd can start skep with the same flags.
 
 #[cfg(test)]
 mod documented;

@@ -1,4 +1,5 @@
-//! `skep bench-engine`: measures containers inside the engine, without API or swarm, for `cargo xtask bench`.
+//! `skep bench-engine`: measures how long container operations take, for `cargo xtask bench`. It calls the container
+//! engine directly, without the API or a swarm.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,7 +1,8 @@
 //! Stores files in a backup repository with `rustic_core`'s archiver. One pass writes the files' data, the folder trees
 //! and the index, but not the snapshot file.
 //!
-//! All kinds of backup go through the one type [`Feed`], since the archiver is generic and slow to compile.
+//! Every kind of backup passes its files to the archiver through the same type, [`Feed`]. The archiver is generic, and
+//! each further type would add much compile time.
 
 use std::io::{self, Read};
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! Changes the recovery key, which opens the backups, for all repositories of a backup target (ADR 0056).
+//! Changes the *recovery key*, the password of the swarm's backups, in all restic repositories of one backup storage
+//! (ADR 0056).
 //!
 //! Each step can be repeated, and either the old or the new key opens every repository at any moment.
 

@@ -1,6 +1,8 @@
-//! restic's lock files. rustic_core takes none, so a prune during a backup would remove the backup's data.
+//! Writes and checks restic's lock files in a backup repository. The library `rustic_core` takes no locks, so without
+//! this module a prune could remove the data of a running backup.
 //!
-//! A job writes its lock and then lists the others. Of two jobs that conflict, at least one sees the other.
+//! A backup job first writes its own lock file, and then lists the other lock files. So if two jobs conflict, at least
+//! one job sees the other's lock.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! A content-addressed store of the files that a client has uploaded. It is kept between deploys, so that the client
-//! sends only new or changed files (ADR 0048).
+//! Content-addressed stores for the files that clients upload. A store is kept between deploys, so that a client sends
+//! only new or changed files (ADR 0048).
 //!
 //! A store is an entry of the build cache. Each file in a store is named by the SHA-256 of its content, and this host
 //! computes that digest itself. The cache may drop a store at any time, so a client must be ready to send everything.

@@ -1,4 +1,5 @@
-//! Docker's plugin protocol: a plugin is a process that answers JSON over HTTP, found by its socket or spec file.
+//! A client for Docker's plugin protocol. A plugin is a process that serves JSON over HTTP. The client finds a plugin
+//! by its socket, or by a spec file that has the plugin's address.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,5 +1,7 @@
-//! Chooses and loads the AppArmor profile of a container. If a container had no profile, the host's profile for a
-//! program would also apply to the container's program at the same path.
+//! Chooses and loads the AppArmor profile of a container.
+//!
+//! AppArmor attaches profiles to programs by path. So without a profile of its own, a program in a container would get
+//! the profile of the host's program with the same path.
 //!
 //! All calls block.
 

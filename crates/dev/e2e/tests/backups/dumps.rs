@@ -1,5 +1,5 @@
-//! Tests of backup hooks, which are commands that a user has skep run during a backup. The hooks here dump PostgreSQL
-//! and MariaDB, fail, or print nothing.
+//! Tests of backup hooks. A hook is a user's command that skep runs during a backup. The hooks in these tests dump a
+//! PostgreSQL or MariaDB database, fail, or print nothing.
 //!
 //! skep's built-in database dumps are tested by `scripts/gallery`.
 

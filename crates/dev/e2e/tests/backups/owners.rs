@@ -1,5 +1,5 @@
-//! Tests of two swarms that store their backups in the same place, of one swarm that uses two such places, and of
-//! changing the password that encrypts the backups (the *recovery key*).
+//! Tests of three backup scenarios: two swarms store their backups in the same place; one swarm stores its backups in
+//! two places; a user changes the password that encrypts the backups.
 
 use skep_e2e::Lab;
 

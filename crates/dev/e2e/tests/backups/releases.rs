@@ -1,5 +1,5 @@
-//! Tests of rolling a stack back to an earlier release together with its data. The data comes from the backup that was
-//! made before the database migration.
+//! Tests of rolling back a deploy that has migrated a database. The stack returns to its earlier release, and the data
+//! is restored from a backup that was made before the migration.
 
 use skep_e2e::Lab;
 

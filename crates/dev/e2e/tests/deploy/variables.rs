@@ -1,5 +1,5 @@
-//! Tests of the Compose variables that the swarm stores for a stack (`skep env`), and of other settings that a user
-//! makes by command. A later deploy must not undo them.
+//! Tests of `skep env`, which stores variables for a stack's Compose files in the swarm. A later deploy must not undo
+//! these variables, or a domain or schedule that a user has set by hand.
 
 use super::project::{DEPLOY, Project, has, swarm};
 

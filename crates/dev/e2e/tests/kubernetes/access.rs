@@ -1,5 +1,5 @@
-//! Tests of access to the Kubernetes API, with the manual's example: each client, also inside a pod, may do only what
-//! its role allows.
+//! Tests of access control in the Kubernetes API, with an example application from the manual. Each client may do only
+//! what its role allows, even if the client runs inside a pod.
 
 use crate::kubernetes::cluster::Cluster;
 

@@ -1,6 +1,7 @@
 //! Disaster recovery test: a web shop that is defined by Kubernetes objects is restored on one empty host.
 //!
-//! The test restores the shop as a rehearsal while production runs, and again after all production hosts are lost.
+//! The test restores the shop twice. The first restore is a rehearsal, while the original shop still runs. The second
+//! restore follows the loss of all of the original hosts.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;

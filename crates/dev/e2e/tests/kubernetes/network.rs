@@ -1,4 +1,5 @@
-//! Tests of Services, their names and published ports, and network policies, across hosts.
+//! Tests of Kubernetes networking across several hosts: Services, the DNS names and published ports of Services, and
+//! network policies.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, UdpSocket};

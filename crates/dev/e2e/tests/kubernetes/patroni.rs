@@ -1,4 +1,5 @@
-//! Tests the example of a replicated PostgreSQL (Patroni) under the same faults that a single PostgreSQL must survive.
+//! Tests that a PostgreSQL cluster, replicated by Patroni, loses no row under faults. The faults are the same as in the
+//! tests of a single PostgreSQL server.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Tests of Ingress and the Gateway API, served by the proxy of every host.
+//! Tests of Ingress and the Gateway API. skep's built-in reverse proxy, which runs on every host, implements both.
 
 use std::time::Duration;
 

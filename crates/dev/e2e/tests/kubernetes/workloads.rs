@@ -1,4 +1,5 @@
-//! Tests of Deployments, `StatefulSet`s and Jobs, and that the Docker and Kubernetes APIs show the same swarm.
+//! Tests of Deployments, `StatefulSet`s and Jobs. Also tests that the Docker API and the Kubernetes API show the same
+//! workloads.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! Tests that automation, such as scheduled runs, and resource quotas show up in skep's commands, events and metrics.
+//! Tests that skep's commands, events and metrics report resource quotas and automatic actions, such as the runs of a
+//! scheduled service.
 
 use crate::operations::setup::{CREATE, swarm};
 

@@ -1,4 +1,5 @@
-//! The fixtures of the operations tests: a swarm with an account, and a mock server that receives alerts and telemetry.
+//! Fixtures for the tests in this folder: a swarm that has an admin account, and a mock server that receives alerts and
+//! telemetry.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

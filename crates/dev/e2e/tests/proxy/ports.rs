@@ -1,5 +1,5 @@
-//! Tests of when skep's built-in reverse proxy opens and closes its ports. Also tests how skep reports invalid routing
-//! labels, and a firewall that blocks those ports.
+//! Tests of when skep's built-in reverse proxy opens and closes its ports. Also tests that skep reports two problems:
+//! invalid routing labels, and a firewall in front of the proxy's ports.
 
 use skep_e2e::Following;
 

@@ -1,5 +1,5 @@
 //! Tests that an upgrade keeps accounts, tokens, sessions, settings and certificates. Earlier releases of skep store
-//! all of these in hidden secrets and labels.
+//! these differently: in swarm secrets and labels that users cannot see.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};

@@ -1,7 +1,7 @@
 //! Tests that stacks survive an upgrade from an earlier release of skep.
 //!
-//! Release 0.2.0 needs special care. Whenever a task started, that release updated the task's writable folders from the
-//! project's files.
+//! Release 0.2.0 needs special care. Whenever a task started, that release copied the Compose project's files into the
+//! folders that the task mounts writable.
 
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};

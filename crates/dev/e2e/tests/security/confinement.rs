@@ -1,5 +1,5 @@
-//! Tests of how containers are confined: they get user namespaces, and no exec gets the host's `/dev/null` as one of
-//! its streams.
+//! Tests of container isolation. A container can get a user namespace of its own, and a process started by
+//! `docker exec` never gets the host's `/dev/null` as a standard stream.
 
 use crate::deploy::project::{DEPLOY, Project, has, swarm};
 use crate::kubernetes::cluster::Cluster;

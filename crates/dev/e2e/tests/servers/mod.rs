@@ -1,4 +1,5 @@
-//! Tests of a laptop and its servers: setup, login, upkeep, slow links, other kinds of hosts, and takeovers.
+//! Tests of managing servers from a laptop: installing skep, signing in, maintenance, slow links, unusual hosts, and
+//! replacing Docker with skep (`skep takeover`).
 
 mod bare;
 mod kinds;

@@ -1,7 +1,9 @@
-//! Turns a page of the manual into a shell script, and runs it on the laptop's terminal as a reader would.
+//! Turns a page of the manual into a shell script, and runs the script in a terminal on a simulated laptop. So a test
+//! does what a reader of the page would do.
 //!
-//! Indented lines are commands, and a fenced block of YAML is saved as a Compose file. The lab's addresses and two
-//! stand-in images replace those of the examples. Pages are read when the test runs, so an edit needs no build.
+//! Indented lines are commands, and a fenced block of YAML is saved as a Compose file. The addresses in the examples
+//! are replaced by those of the test cluster, and the images by two locally built stand-ins. Pages are read when the
+//! test runs, so editing a page needs no rebuild.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Interface to a replicated log, with two implementations: [`model`], a few rules in memory, and [`raft`], the real
-//! consensus on a simulated disk and transport.
+//! The simulator's interface to the managers' replicated log. [`model`] implements it with a few rules in memory, and
+//! [`raft`] with the real consensus code on a simulated disk and network.
 
 pub(crate) mod model;
 pub(crate) mod raft;

@@ -1,7 +1,8 @@
 //! Simulates standalone containers on networks of the swarm (`docker run --network`).
 //!
-//! Before such a container starts, its daemon asks the leader for an IP address. Later the daemon corrects the swarm's
-//! record of the container. This is modelled on `skep-node`'s `host.rs`, `attachments.rs` and `manager/attach.rs`.
+//! Before such a container starts, its daemon asks the leader for an IP address, and the swarm records that address.
+//! Later the daemon brings the swarm's records in line with the containers that really run. This is modelled on
+//! `skep-node`'s `host.rs`, `attachments.rs` and `manager/attach.rs`.
 //!
 //! A manager answers from its own copy of the state, which may be outdated. Even a copy that a quorum has confirmed may
 //! be outdated by the time of the write. The replicated log makes sure that an outdated answer does no harm.

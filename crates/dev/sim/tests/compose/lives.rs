@@ -1,5 +1,7 @@
-//! Tests what a service keeps across restarts and deploys: its host name, its database passwords, its data, and
-//! starting after its dependencies. `scripts/gallery` tests the same with real programs.
+//! Tests that a service keeps its host name, its database passwords and its data across restarts and deploys, and still
+//! starts after its dependencies.
+//!
+//! `scripts/gallery` tests the same with real programs.
 
 use std::sync::Arc;
 use std::time::Duration;

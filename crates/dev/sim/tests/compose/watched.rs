@@ -1,5 +1,5 @@
-//! A test fixture: a shop on three hosts in memory, with all of the leader's monitoring. A test causes a fault by
-//! changing the [`Conditions`].
+//! A test fixture: a simulated swarm of three hosts that runs a web shop. The leader runs all of its monitoring code. A
+//! test causes a fault by changing the [`Conditions`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

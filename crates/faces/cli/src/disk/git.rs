@@ -1,5 +1,5 @@
-//! Asks git which of a project's files it tracks and which it ignores. A deploy uses the answer to tell files that the
-//! user edits from data that an application has written.
+//! Asks git which of a project's files are tracked and which are ignored. A deploy uses the answer to distinguish the
+//! user's source files from an application's data.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! The steps that `skep setup` and `skep takeover` share, for all hosts at once.
+//! The steps that both `skep setup` and `skep takeover` use. Each step runs on all servers in parallel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;

@@ -1,5 +1,5 @@
-//! Prints the output of one run of a scheduled (cron) service. The output comes from the task's log. If that log is
-//! unavailable, it prints the last lines, which the swarm stores for each run.
+//! Prints the output of one run of a scheduled (cron) service, from the task's log. The swarm also stores the last
+//! lines of each run, and those lines are printed if the log is unavailable.
 
 use std::io;
 

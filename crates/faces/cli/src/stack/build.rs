@@ -1,4 +1,5 @@
-//! Builds a project's images on the daemon, several at a time. The nodes fetch them from there, without a registry.
+//! Asks the daemon to build a Compose project's images, several at a time. The other nodes fetch the images from that
+//! daemon, so no registry is needed.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Finds the stack that a command means: the named one, or that of the project in this folder.
+//! Decides which stack a command acts on: the stack that the user names, or else the stack of the Compose project in
+//! the current folder.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueHint};

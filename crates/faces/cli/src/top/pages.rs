@@ -1,5 +1,5 @@
-//! The pages of `skep top`, with their titles, columns and actions. It also builds the rows of the pages whose data is
-//! in the live overview that the daemon streams.
+//! Defines the pages of `skep top`, with their titles, columns and actions. The daemon streams a live overview of the
+//! swarm, and this module builds the table rows that come from that overview.
 
 use std::collections::BTreeMap;
 

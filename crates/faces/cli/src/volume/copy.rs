@@ -1,5 +1,5 @@
-//! `skep volume copy` and `rename`. Also has the flags that describe the destination volume, which `skep volume import`
-//! shares.
+//! `skep volume copy` and `skep volume rename`. This file also defines the flags for the destination volume.
+//! `skep volume import` uses the same flags.
 
 use anyhow::bail;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `skep volume import`: sends a folder or a tar of this machine to the node that is to have the volume.
+//! `skep volume import`: uploads a local folder or tar archive as the data of a volume.
 
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Read, Write};

@@ -1,4 +1,5 @@
-//! Polls work that takes time, and shows its progress: with bars on a terminal, and elsewhere with plain lines.
+//! Polls the daemon during a long operation, and shows the operation's progress: as bars on a terminal, and otherwise
+//! as plain lines.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};

@@ -1,5 +1,5 @@
-//! Identifies the user who has sent a request to the Kubernetes API. It also detects that the user's token or
-//! permission has ended, so that a long request, such as a watch, can be cut off.
+//! Identifies the user who has sent a request to the Kubernetes API. This module also notices when the user's token or
+//! permission ends, so that a long request, such as a watch, can be cut off.
 
 use std::net::IpAddr;
 use std::sync::Arc;

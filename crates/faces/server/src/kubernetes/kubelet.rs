@@ -1,5 +1,5 @@
-//! Serves the health, pod list and metrics of a node's kubelet, since skep runs no kubelet. The requests arrive on the
-//! node's kubelet port, or through the API's proxy to that node.
+//! Stands in for the kubelet, which skep does not run: serves a node's health, pod list and metrics. Requests arrive on
+//! the node's kubelet port, or through the Kubernetes API's node proxy.
 
 use std::net::IpAddr;
 

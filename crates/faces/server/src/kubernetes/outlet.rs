@@ -1,4 +1,4 @@
-//! Sends a log or a watch through a WebSocket, if the client asks for one.
+//! Sends the response to a Kubernetes log or watch request through a WebSocket, if the client asks for a WebSocket.
 
 use std::io;
 

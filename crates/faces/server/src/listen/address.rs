@@ -1,4 +1,5 @@
-//! Addresses of `--host` flags: a path, a TCP address, or a socket that is already open.
+//! Parses the daemon's `--host` flags. Each flag names a unix socket's path, a TCP address, or a socket that is already
+//! open (`fd://`).
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! Socket activation: sockets that the service manager opened before it started the daemon, passed as systemd does it.
+//! Socket activation: takes over the listening sockets that systemd, or a compatible service manager, has opened and
+//! passed to the daemon.
 
 use std::io;
 use std::os::fd::{OwnedFd, RawFd};

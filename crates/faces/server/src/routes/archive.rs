@@ -1,4 +1,4 @@
-//! `docker cp`, `export`, `diff`: access to a container's files from outside.
+//! Docker's API routes for `docker cp`, `export` and `diff`, which access a container's files.
 
 use axum::Json;
 use axum::body::Body;

@@ -1,5 +1,5 @@
-//! `/skep/connection`: serves the API inside a WebSocket. Requests that take over their connection, such as exec, need
-//! this behind a CDN, which passes no other HTTP upgrade.
+//! The route `/skep/connection`, which serves the API inside a WebSocket. Requests such as exec need an HTTP upgrade,
+//! and a CDN in front of the daemon allows upgrades only to WebSocket.
 
 use std::convert::Infallible;
 

@@ -1,4 +1,5 @@
-//! `skep node df`: what fills the disk of a host's data root. `docs/reference/files.md` describes the folders.
+//! The API route for `skep node df`, which shows what takes up the disk space in a host's data root.
+//! `docs/reference/files.md` describes the data root's folders.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Transfers of images: pull, push, load, save, import, commit; and the check of registry credentials.
+//! Docker's API routes that pull, push, load, save, import and commit images, and the route that checks registry
+//! credentials (`docker login`).
 
 use std::future::Future;
 use std::io;

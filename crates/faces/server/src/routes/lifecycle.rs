@@ -1,4 +1,5 @@
-//! Commands to a container: start, stop, kill, restart, pause, resize, and wait for its exit.
+//! Docker's API routes that start, stop, kill, restart and pause a container, resize its terminal, wait for its exit,
+//! and list its processes.
 
 use axum::Json;
 use axum::body::Body;

@@ -1,4 +1,5 @@
-//! Host maintenance: the progress of a drain, and the steps of `skep upgrade`. Docker has no such routes.
+//! API routes for host maintenance. They report the progress of a node's drain, and carry out the steps of
+//! `skep upgrade`. Docker has no such routes.
 
 use std::time::Duration;
 

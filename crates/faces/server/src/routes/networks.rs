@@ -1,4 +1,4 @@
-//! Networks: those of this host and the overlays of the swarm, in one list.
+//! Docker's API routes for networks. They show this host's networks and the swarm's overlay networks in one list.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

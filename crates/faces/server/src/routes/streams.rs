@@ -1,4 +1,4 @@
-//! Streams of one container: logs, attach, stats.
+//! Docker's API routes that stream from one container: logs, attach and stats.
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};

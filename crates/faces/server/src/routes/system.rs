@@ -1,4 +1,4 @@
-//! The daemon itself: ping, version, info, disk usage.
+//! Docker's API routes that describe the daemon itself: ping, version, info and disk usage.
 
 use std::collections::BTreeMap;
 

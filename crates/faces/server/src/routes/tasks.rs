@@ -1,4 +1,5 @@
-//! Tasks, and the logs of tasks and services.
+//! Docker's API routes that list and inspect swarm tasks, and stream a task's logs. The route for a service's logs
+//! uses the same code.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Routes of Docker's API that skep does not support. Each says so, so that it does not look like a mistyped path.
+//! The routes of Docker's API that skep does not support. Their responses say that the feature is missing, because a
+//! plain 404 would look like a mistyped path.
 
 use axum::Json;
 

@@ -1,4 +1,5 @@
-//! Detach keys: the sequence that leaves a terminal without ending the process in it (moby `pkg/ioutils` escape proxy).
+//! Detects the detach keys in a client's input. This key sequence, by default `ctrl-p,ctrl-q`, disconnects from a
+//! container's terminal and leaves the process running (as in moby's `pkg/ioutils`).
 
 use skep_api::ConvertError;
 

@@ -1,4 +1,5 @@
-//! Finds the first difference between one of dockerd's objects and skep's of the same name.
+//! For `skep adopt`, which copies dockerd's objects into skep: compares one of dockerd's objects with the object of the
+//! same name in skep, and describes the first difference.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};

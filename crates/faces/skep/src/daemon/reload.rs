@@ -1,4 +1,5 @@
-//! SIGHUP: reads the configuration file again, and applies the options that dockerd changes without a restart.
+//! Handles the daemon's SIGHUP: reads the configuration file again, and applies the same options that dockerd can
+//! change without a restart.
 
 use std::collections::BTreeMap;
 

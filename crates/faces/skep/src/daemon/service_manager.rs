@@ -1,5 +1,5 @@
-//! Communication with systemd: notifications about the daemon, and the question whether the whole host is shutting
-//! down.
+//! Talks to systemd: sends notifications about the daemon's state (`sd_notify`), and asks whether the whole host is
+//! shutting down.
 
 use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt;

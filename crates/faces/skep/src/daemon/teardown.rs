@@ -1,4 +1,5 @@
-//! `skep teardown`: removes all traces of skep from this host's kernel when its package is removed. Data stays on disk.
+//! `skep teardown`: stops this host's containers, and removes skep's networks, firewall rules and mounts. It runs when
+//! the skep package is uninstalled. Data stays on disk.
 //!
 //! The command runs the daemon's networking code until all containers have stopped. So the containers keep their
 //! network and DNS while they stop, just as during a shutdown of the host.

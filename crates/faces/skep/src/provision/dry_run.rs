@@ -1,8 +1,8 @@
 //! Dry run of `skep takeover`, which moves a swarm from Docker to skep. It starts a temporary skep daemon, and checks
-//! that this daemon accepts the services, networks and other objects to be moved. So no second list of validation rules
-//! is needed.
+//! that this daemon accepts the services, networks and other objects to be moved.
 //!
-//! The temporary daemon has its own namespaces, keeps its files in memory, and runs no task.
+//! Because a real daemon does the checking, the dry run needs no copy of the validation rules. The temporary daemon has
+//! its own namespaces, keeps its files in memory, and runs no task.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;

@@ -1,5 +1,5 @@
-//! Runs the final checks of `skep setup` on the host being set up. It listens on ports for the user's machine to test,
-//! finds the firewall rules that block these ports, and looks up a DNS name.
+//! Runs the final checks of `skep setup` on a server. It listens on ports so that the user's machine can try to
+//! connect, finds firewall rules that block those ports, and looks up a DNS name.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,5 +1,5 @@
-//! The fixture of the backup tests: a volume, a target and a key, with shortcuts for running jobs and restic's
-//! commands.
+//! The fixture of the backup tests: a volume, a place to store backups, and their encryption key. It has shortcuts for
+//! running backup jobs and restic's commands.
 
 use std::cell::Cell;
 use std::fs::{self, File};

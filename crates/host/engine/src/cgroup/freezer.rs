@@ -1,5 +1,5 @@
-//! [`Freezer`] freezes and thaws one cgroup. The daemon sends it to the supervisor, the parent process of all
-//! containers, which does the freezing.
+//! [`Freezer`] freezes and thaws one cgroup. The daemon sends a `Freezer` to the supervisor (the parent process of all
+//! containers), and the supervisor does the freezing.
 
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;

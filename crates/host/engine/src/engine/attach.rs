@@ -1,4 +1,4 @@
-//! Logs and attach: past and new output of a container.
+//! Implements `docker logs` and `docker attach`, which stream a container's past and new output.
 
 use std::sync::Arc;
 

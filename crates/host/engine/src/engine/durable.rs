@@ -1,9 +1,9 @@
 //! Decides which changes of a container are synced to disk, so that they survive a power failure.
 //!
-//! A container's record is on disk before the request that changed it is answered: that it exists, its name, its
-//! settings, and whether it should run. Changes that happen by themselves, such as an exit or a health check, are not
-//! synced. Tasks and `--rm` containers are never synced, because they do not outlive a reboot. A Kubernetes pod does
-//! outlive a reboot, and is replaced if the power fails before its records have reached the disk.
+//! When a request creates a container, or changes its name, its settings or whether it should run, the container's
+//! record is synced before the response. Changes without a request, such as an exit or the result of a health check,
+//! are not synced. Swarm tasks and `--rm` containers are never synced, because they do not outlive a reboot. A
+//! Kubernetes pod does outlive a reboot, and is replaced if the power fails before its records have reached the disk.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,4 +1,4 @@
-//! `docker cp`, `export` and `diff`: a container's files from outside, whether or not it runs.
+//! Implements `docker cp`, `export` and `diff`, which access the files of a running or stopped container.
 //!
 //! Paths are resolved inside the container's root, and include its volumes.
 

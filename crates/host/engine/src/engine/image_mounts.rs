@@ -1,4 +1,5 @@
-//! `--mount type=image`: the files of another image, read-only. The mount's `source` is the image's id.
+//! Implements `--mount type=image`, which mounts the files of another image read-only into a container. The mount's
+//! `source` is that image's id.
 
 use std::path::PathBuf;
 

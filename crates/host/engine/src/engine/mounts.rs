@@ -1,4 +1,5 @@
-//! Mounts of a new container: `-v`, `--mount`, `--volumes-from` and the image's volumes, checked and resolved.
+//! Checks and resolves the mounts of a new container. They come from `-v`, `--mount`, `--volumes-from` and the volumes
+//! that the image declares.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,7 +1,8 @@
-//! Keeps a container from becoming a second writer of a swarm service's volume or host folder, or from mounting it on a
-//! node that lacks the data.
+//! Protects the data of a swarm service, in a volume or a host folder. A container may not become a second writer of
+//! that data, and may not mount the volume or folder on a node that lacks the data.
 //!
-//! This module collects the facts about the container, and `model::data::volume::occupancy` decides.
+//! This module finds out what a container mounts and writes to. `model::data::volume::occupancy` then decides whether
+//! the container is allowed.
 
 use std::collections::BTreeSet;
 use std::path::Path;

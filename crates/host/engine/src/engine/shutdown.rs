@@ -1,4 +1,4 @@
-//! Stop of all containers when the host goes down. Each gets its own stop signal and the time it asks for, and stops
+//! Stops all containers when the host shuts down. Each container gets its own stop signal and stop timeout, and stops
 //! before the containers that it depends on.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
-//! Log lines as entries of systemd's journal. Its native protocol has one datagram of `KEY=value` lines per entry
-//! (systemd `docs/JOURNAL_NATIVE_PROTOCOL.md`). The field names are Docker's.
+//! Formats a container's log lines as entries of systemd's journal, with Docker's field names. Each entry is one
+//! datagram of `KEY=value` lines (systemd's `docs/JOURNAL_NATIVE_PROTOCOL.md`).
 
 use std::collections::BTreeMap;
 

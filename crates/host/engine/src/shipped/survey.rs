@@ -1,8 +1,8 @@
-//! Finds out which of the project files that a deploy has copied into a volume were changed by tasks, and whether tasks
-//! have added files.
+//! A deploy can copy files from a Compose project into a volume. This module finds out which of those files the tasks
+//! have changed since, and whether the tasks have added files.
 //!
-//! It reads only those project files, and lists a few other names in their folders. So its time does not depend on the
-//! amount of data in the volume.
+//! The module reads only the copied files, and lists only a few other names in their folders. So the time that it takes
+//! does not depend on the amount of data in the volume.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,5 +1,7 @@
-//! The Container Device Interface: `--gpus` and `--device vendor/class=name`. A vendor's tool writes a file that says
-//! which device nodes, mounts, variables and hooks each device needs. The files are read at every start.
+//! Implements `--gpus` and `--device vendor/class=name` with the Container Device Interface (CDI).
+//!
+//! A vendor's tool writes a CDI file that says which device nodes, mounts, variables and hooks each device needs. skep
+//! rereads the CDI files at each start that needs a device.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! Recovers the real cause of a failure in libcontainer, the container runtime library.
 //!
-//! For an error in the container's own process, libcontainer returns only the outermost text (`failed to prepare
-//! rootfs`). But it logs each error where it happens. These log lines are recorded here, in memory that all its
-//! processes share.
+//! For an error in the container's own process, libcontainer returns only the outermost message
+//! (`failed to prepare rootfs`). But libcontainer also logs each error where the error happens. This module records
+//! those log lines in memory that all of libcontainer's processes share.
 
 use std::fmt::{Debug, Write as _};
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! The daemon's connection to the supervisor: requests with answers, and notices from the supervisor.
+//! The daemon's connection to the supervisor, which is the parent process of all containers. The daemon sends requests,
+//! and receives the supervisor's answers and notices, such as a container's exit.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;

@@ -1,4 +1,5 @@
-//! Packets with file descriptors over a `SOCK_SEQPACKET` Unix socket, used by daemon, supervisor and helpers.
+//! Sends and receives packets with file descriptors over a `SOCK_SEQPACKET` Unix socket. The daemon, the container
+//! supervisor and the supervisor's helper processes talk to each other this way.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;

@@ -1,4 +1,5 @@
-//! Main loop of the supervisor: requests from the daemon, results from helpers, and children that have ended.
+//! The main loop of the supervisor, which is the parent process of all containers. The loop handles the daemon's
+//! requests, the results of helper processes, and the exits of child processes.
 
 mod freezes;
 mod lease;

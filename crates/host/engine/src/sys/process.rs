@@ -1,4 +1,5 @@
-//! fork, signals and limits: calls that act on the whole process, for the single-threaded supervisor and its children.
+//! Wrappers for system calls that act on the whole process: fork, signal handling and resource limits. They are for the
+//! single-threaded container supervisor and its child processes.
 
 use std::io;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};

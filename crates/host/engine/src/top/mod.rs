@@ -1,9 +1,9 @@
 //! `docker top`: lists processes as `ps` does with the same options. dockerd runs the host's `ps`, but skep reads
 //! `/proc` itself, because a host may lack `ps`.
 //!
-//! A command's arguments may hold secrets, so they appear only in the last column. That is the only column from which
-//! skep's API server, in this release and in earlier ones, removes arguments for restricted users. dockerd also cuts
-//! all other columns at their first space.
+//! A command's arguments may hold secrets, so they appear only in the last column. skep's API server hides the
+//! arguments from restricted users, but only in that column, and so do the servers of earlier releases. dockerd, too,
+//! cuts every other column at its first space.
 
 mod columns;
 mod options;

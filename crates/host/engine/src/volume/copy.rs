@@ -1,7 +1,7 @@
-//! Copy-up: an empty volume gets the files that the image has at the mount's target.
+//! Copies the files that an image has at a mount's target path into the empty volume that is mounted there.
 //!
-//! Another container may be running on the volume, and may replace what was just created with a link to the host's
-//! files. So every file is created through the descriptor of its directory, and no link is followed.
+//! Another container may be using the volume, and may replace a folder that was just created with a symbolic link to
+//! the host's files. So every file is created through the descriptor of its directory, and no link is followed.
 
 use std::collections::HashMap;
 use std::ffi::CString;

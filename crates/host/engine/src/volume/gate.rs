@@ -1,5 +1,5 @@
-//! A lock that keeps the freeze of a volume, as for a backup, apart from operations that would change who writes to the
-//! volume, such as a container's start.
+//! A lock that prevents a volume's writers from changing while they are frozen, for example for a backup. Operations
+//! that would change the writers, such as a container's start, must wait.
 //!
 //! An operation holds a [`Pass`], and a freeze holds a [`Closure`]. A closure waits until the passes for its volumes
 //! are dropped, and no new passes are given while it exists. So the set of writers does not change during a freeze. The

@@ -1,4 +1,4 @@
-//! Invariant: once the world has settled, there is no task without a service and no container without a task.
+//! Invariant: once the swarm has settled, there is no task without a service and no container without a task.
 
 use skep_model::data::volume::Volume;
 use skep_model::services::task::Task;

@@ -1,5 +1,5 @@
-//! Simulates the move of a volume to another host, by the steps that `skep_agent::volumes::fetch` decides. In each
-//! round of copying the source reads its volume, and the data takes a while to arrive.
+//! Simulates the move of a volume to another host. `skep_agent::volumes::fetch` decides the steps. In each round of
+//! copying, the old host reads its volume, and the data takes a while to arrive.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tests how memory allocations grow with the size or number of secrets, configs, join tokens, a backup's volumes, and
-//! a node's devices and addresses.
+//! Tests how memory allocations grow with these inputs: the size of a secret or config, the number of join tokens, the
+//! number of volumes in a backup, and a node's number of devices and addresses.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Moves the hosts from Docker to skep: plan, prepare, switch, verify.
+//! The main path of `skep takeover`, which moves servers from Docker to skep. It makes a plan, prepares the servers,
+//! switches them to skep, and verifies the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,8 +1,9 @@
 //! Switches one host that was left out of `skep takeover`, which replaces Docker with skep. The host gets the engine
 //! that the other hosts run: skep, or Docker if the takeover was undone.
 //!
-//! Only this host goes through the takeover's stages. Every host stores a record of the takeover's progress, with a
-//! serial number. This host's record keeps its old number, so that the other hosts' record remains the newest.
+//! Only this host goes through the takeover's stages. Every host stores a record of the takeover's progress, and the
+//! records have serial numbers that show which is the newest. This module does not raise the number of this host's
+//! record, so the record on the other hosts remains the newest.
 
 use anyhow::{Context, ensure};
 use serde_json::Value;

@@ -1,5 +1,7 @@
-//! Keeps the client running during a takeover's downtime, even if its terminal closes or the user presses Ctrl-C once.
-//! Only the client can start the services again.
+//! Keeps `skep takeover` running while it has stopped the services to switch between Docker and skep, because nothing
+//! else would start the services again.
+//!
+//! During that time, the command survives the closing of its terminal and one Ctrl-C.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,5 @@
-//! `skep down`: stops the services in dependency order, removes the stack, and on request gives up the data in the
-//! stack's own volumes, as `skep volume forget` does.
+//! `skep down`: stops a stack's services in dependency order, and removes the stack. On request, it also makes the
+//! swarm forget the data in the stack's own volumes (`skep volume forget`).
 
 use anyhow::ensure;
 use clap::Args;

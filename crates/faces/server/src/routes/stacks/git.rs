@@ -1,4 +1,5 @@
-//! API routes that deploy a stack from git and make it follow a branch, and the webhook that reports a push.
+//! API routes that deploy a stack from git, and make skep redeploy the stack whenever its branch changes. One route is
+//! a webhook by which the git server reports a push.
 
 use std::time::Duration;
 

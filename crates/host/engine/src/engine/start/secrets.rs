@@ -1,4 +1,5 @@
-//! Secrets and configs of a task as files in its container: on a tmpfs, never on disk, and read-only.
+//! Mounts a task's secrets and configs as read-only files in its container. The files are on a tmpfs, and never on
+//! disk.
 
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Component, Path};

@@ -1,7 +1,8 @@
-//! Deletes the folders of volumes and their copies, but never the files of something that is mounted in them. The
-//! functions block.
+//! Deletes the folders of volumes and of their copies. If a file system is mounted inside such a folder, the files on
+//! that file system are never deleted. The functions block.
 //!
-//! They find mounts in the mount table. Comparing device numbers would miss a bind mount of the same file system.
+//! The functions find mounts in the kernel's mount table. Comparing device numbers would miss a bind mount of the same
+//! file system.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;

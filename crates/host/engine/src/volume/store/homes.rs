@@ -1,5 +1,5 @@
-//! Keeps this host's list of *homes*, and tracks the containers that write to a service's volume. A volume's home is
-//! the node that holds its data.
+//! Keeps this host's list of which node holds the data of each service's volume (the volume's *home*). Also tracks the
+//! containers that write to such a volume.
 //!
 //! `model::data::volume::occupancy` uses the list and the writers to refuse a second writer.
 

@@ -1,5 +1,5 @@
-//! Tracks which replicated volumes are *stalled*, meaning that DRBD has suspended their I/O. Whatever wants to start
-//! using such a volume waits until I/O resumes. No method blocks its thread.
+//! Tracks which replicated volumes are *stalled*, meaning that DRBD has suspended their I/O. An operation that starts
+//! to use such a volume waits until I/O resumes. No method blocks its thread.
 
 use std::time::Duration;
 
