@@ -1,8 +1,9 @@
-//! Writes docs/contributing/conformance.md from the statements in the end-to-end tests, grouped by command.
+//! Generates docs/contributing/conformance.md, the page that says which features of Docker work in skep. The page is
+//! made from comments in the end-to-end tests, grouped by command.
 //!
-//! A statement is a comment beside the assertion that proves it: `// conformance: works | docker run --rm | note`.
-//! Instead of `works` it may say `differs`, with the difference as the note, or `absent`, with the error that is
-//! asserted.
+//! Each such comment stands beside the assertion that proves it: `// conformance: works | docker run --rm | note`.
+//! Instead of `works`, the comment may say `differs`, and the note then describes the difference. Or it may say
+//! `absent`, and the note then has the error that the test expects.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

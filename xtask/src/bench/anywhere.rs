@@ -1,6 +1,7 @@
 //! Measures the throughput of one TCP stream between two hosts behind home routers, once the hosts have a direct path.
 //!
-//! For comparison, the benchmark takes turns between those hosts and an encrypted overlay between hosts without NAT.
+//! For comparison, the benchmark also measures an encrypted overlay between hosts without NAT. The two measurements
+//! alternate.
 
 use std::path::Path;
 

@@ -1,5 +1,7 @@
-//! Benchmark of three managers: how long no write succeeds after the leader dies, how soon a dead host's tasks run
-//! elsewhere, what a write costs with three disks and a quorum, and what a read costs on a follower.
+//! Benchmarks a swarm with three managers.
+//!
+//! It measures how long writes fail after the leader dies, and how soon a dead host's tasks run elsewhere. It also
+//! measures the rate of writes, and the time of a read on the leader and on a follower.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

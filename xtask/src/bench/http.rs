@@ -1,6 +1,7 @@
-//! Benchmarks the built-in proxy against Traefik, Caddy, nginx and haproxy. All run on one host and reach the same
-//! nginx task by the same interface. Requests per CPU-second count only the proxy's processes, including their time in
-//! the kernel.
+//! Benchmarks the built-in proxy against Traefik, Caddy, nginx and haproxy.
+//!
+//! All proxies run on one host, and forward to the same nginx task through the same network interface. The result is
+//! requests per CPU-second. Only the CPU time of the proxy's processes counts, including their time in the kernel.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Measures a search through the logs of three hosts, beside grep on the same files.
+//! Times a search through the task logs of three hosts, and compares it with `grep` on the same files.
 
 use std::path::Path;
 use std::time::Instant;

@@ -1,6 +1,7 @@
 //! `cargo xtask dist`: makes the files of a release. The same commit gives the same files, byte for byte.
 //!
-//! The tree of files is made once, below `usr/`. The tarball, the .deb and the .rpm contain the same tree.
+//! The files to be installed are laid out once, in a directory tree below `usr/`. The tarball, the .deb and the .rpm
+//! all contain that tree.
 
 mod notices;
 pub(crate) mod program;

@@ -1,4 +1,5 @@
-//! The files of a release below `usr/`: program, units, manual pages, completions, licence, bill of materials.
+//! Lays out the files that a release installs below `usr/`: the program, systemd units, manual pages, shell
+//! completions, the licence and the software bill of materials.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

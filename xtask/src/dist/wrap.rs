@@ -1,5 +1,5 @@
-//! Packages the tree of a release as a tarball, a .deb and an .rpm. Names, owners, dates and order are fixed, so that
-//! the result does not depend on the machine.
+//! Packages the files of a release as a tarball, a .deb and an .rpm. The files' names, owners, dates and order are
+//! fixed, so that the packages do not depend on the build machine.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

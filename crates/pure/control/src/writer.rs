@@ -1,10 +1,10 @@
-//! Decides what the leader writes to the Raft log next, one batch at a time: first the nodes' reports, then the
-//! decisions of [`tick()`](crate::tick()).
+//! Decides which batch of changes the leader writes to the Raft log next. The nodes' reports come first, then the
+//! decisions of [`tick()`](crate::tick()), the leader's reconciliation pass.
 //!
-//! No timer separates the batches. The input for the next batch is collected while the present batch is being written.
+//! One batch is written at a time. Meanwhile the input for the next batch is collected, so batching needs no timer.
 //!
-//! The daemon and the simulator use this module in the same way: they hand in reports, events and results, carry out
-//! each [`Step`], and measure the time.
+//! This module does no I/O. Its caller, the daemon or the simulator, passes in the nodes' reports, the store's events
+//! and the result of each write. The caller also carries out each [`Step`]: it writes a batch, or waits.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! The networking kinds of Kubernetes: Services, their endpoints, and `NetworkPolicies`. Later,
-//! `skep_control::pod_network` resolves the label selectors in these objects to the addresses of pods.
+//! The networking kinds of Kubernetes: Services, their endpoints, and `NetworkPolicies`.
+//!
+//! The label selectors in these objects are not resolved here. The leader resolves them to the addresses of pods, in
+//! `skep_control::pod_network`.
 
 mod allocation;
 mod endpoints;

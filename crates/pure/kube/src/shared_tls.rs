@@ -1,5 +1,5 @@
-//! Some Kubernetes objects affect TLS for all namespaces and stacks, such as a Secret with the certificate for all
-//! routes. This module lets only admins change such objects.
+//! Lets only admins change the Kubernetes objects that affect TLS in all namespaces and stacks. An example is a Secret
+//! whose certificate the proxy uses for all routes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Checks that Kubernetes' sample objects read alike from protobuf, YAML and JSON.
+//! Checks that each of Kubernetes' sample objects decodes to the same value from protobuf, YAML and JSON.
 //!
 //!     cargo run -p skep-kubeapi --example samples k8s.io/api/testdata/v1.34.0
 

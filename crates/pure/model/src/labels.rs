@@ -1,5 +1,4 @@
-//! The table of all labels that begin with `skep.`, and the messages about `skep.` labels that are missing from the
-//! table.
+//! The table of all known labels that begin with `skep.`, and the errors and warnings for an unknown `skep.` label.
 //!
 //! A service or node with an unknown `skep.` label is refused, because a misspelt `skep.network.allow-from` would leave
 //! a service open. On a container, a misspelt label opens nothing, so it causes only a warning.

@@ -1,14 +1,15 @@
 //! The data model that all other crates share: ids, specs, objects such as services and tasks, their states and limits,
 //! and validation.
 //!
-//! It decides what a value *is* and whether it is well formed. It must not know where values are stored, sent or shown.
-//! It has no clock, file, socket, random numbers or environment: time, ids and random bits come in as arguments.
+//! This crate defines the types, and checks whether a value is well formed. It must not know where values are stored,
+//! sent or shown. It has no clock, file, socket, random numbers or environment: time, ids and random bits come in as
+//! arguments.
 //!
-//! The modules are in folders by subject. Ids, errors, time, names and labels, which all of them use, are at the top.
+//! The modules are in folders by subject. Ids, errors, time, names and labels are at the top level, because every
+//! subject uses them.
 //!
-//! Read first: [`services::task`] (the task states that everything else serves), [`services::service`], then
-//! [`worker::assignment`] (what a manager sends to a worker) and [`worker::plan`] (the kernel state that a worker makes
-//! from it).
+//! Read first: [`services::task`] (a task and its states), [`services::service`], then [`worker::assignment`] (what a
+//! manager sends to a worker) and [`worker::plan`] (the kernel state that a worker derives from its assignments).
 #![forbid(unsafe_code)]
 
 pub mod clock;

@@ -1,5 +1,6 @@
-//! Lists secrets and configs, with one row for all versions of a name. The configs in which a deploy carries files of
-//! the Compose project to the nodes are left out.
+//! Lists secrets and configs for clients. All versions of a secret or config share one row.
+//!
+//! A deploy also creates configs that only carry a Compose project's files to the nodes. These configs are not listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,11 +1,12 @@
-//! Root cause analysis for `explain` and the alerts: looks for the cause of a service's trouble along this chain of
-//! dependencies.
+//! Root cause analysis for `skep explain` and for alerts: looks for the cause of a service's trouble along this chain
+//! of dependencies.
 //!
 //! ```text
 //!   domain -> the proxy's ports -> service -> the services that it uses -> their tasks, volumes and hosts
 //! ```
 //!
-//! It reports every abnormal signal and open alert along this chain, beginning with the deepest cause.
+//! This module reports every abnormal measurement (signal) and every open alert along the chain. It begins with the
+//! deepest cause.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Lists what a swarm exposes to the internet, and what would make a break-in worse. It reads only the swarm's state,
-//! so it knows no provider's firewall.
+//! Lists a swarm's security risks, such as a database port that is open to the internet, or a container that could take
+//! over its host.
+//!
+//! This module reads only the swarm's state, so it cannot tell whether a hosting provider's firewall blocks a port.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Decides which messages about alerts a manager sends, and when it repeats one that has failed.
+//! Decides which alert messages a manager sends, and when the manager retries a message that could not be delivered.
 //!
 //! Every manager keeps the alerts up to date, but only the leader sends messages. The caller runs [`Notifier::step`],
 //! sends each [`Notice`], and reports the result to [`Notifier::sent`]. The caller then writes the change that

@@ -1,4 +1,5 @@
-//! Lists all data in the swarm with its backup protection, which shows what would be lost if all hosts died now.
+//! Lists all data in the swarm, and says for each item whether backups protect it. The list shows what would be lost if
+//! all hosts died now.
 
 use skep_access::{data_without_home, why_not_loadable};
 use skep_model::data::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TargetSlot};

@@ -1,9 +1,11 @@
 //! Anomaly detection: decides which *signals*, such as a service's error rate or a host's disk use, are abnormal
 //! (ADR 0060).
 //!
-//! The leader stores the result. The lists, `explain`, the alerts and the metrics read it through [`abnormal`].
+//! The leader stores the abnormal signals in the swarm's state. Status lists, `skep explain`, alerts and metrics read
+//! them through [`abnormal`].
 //!
-//! Read first: [`table`], then [`Watch::judge`]. Each other module has the rules for one kind of subject.
+//! Read first: [`table`], then [`Watch::judge`]. The other submodules have the rules, such as those for hosts or for
+//! services.
 
 mod hosts;
 mod page_times;

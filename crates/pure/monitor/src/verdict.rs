@@ -1,5 +1,5 @@
-//! Decides the state to show for a service whose tasks do not fail but whose visitors are still not served, for example
-//! because a certificate is missing.
+//! Decides which state to show for a service that does not serve its visitors, even though no task has failed. The
+//! cause may be a missing certificate, for example.
 
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! NAT traversal: finds a path between hosts that may be behind NAT, directly or through a manager (ADR 0039).
 //!
-//! It decides which addresses and relays a host tries for each peer, when it pings them, which path carries the
-//! traffic, and which datagrams a manager relays. It must not know sockets or keys: authentic messages come in as
-//! values, and messages to send go out as values. Times are durations since any fixed moment, on a clock that never
-//! jumps.
+//! This crate decides which addresses and relays a host tries for each peer, when the host pings them, which path
+//! carries the traffic, and which datagrams a manager relays. The crate must not know sockets or keys. Its caller
+//! passes in messages that are already authenticated, and sends the messages that the crate returns. Times are
+//! durations since any fixed moment, on a clock that never jumps.
 //!
-//! Read first: [`Paths`], then `peer` (the choice) and `candidate` (the health of one path).
+//! Read first: [`Paths`], then `peer` (the choice of a path to one peer) and `candidate` (the health of one path).
 #![forbid(unsafe_code)]
 
 mod candidate;

@@ -1,8 +1,8 @@
 //! The last step of `skep setup`: checks whether visitors can reach the hosts, and whether the hosts can resolve DNS
 //! names.
 //!
-//! A host may be closed on purpose, behind a load balancer or without internet access. So a failed check never fails
-//! the command. It only keeps the command from saying "ready".
+//! A check can fail on a correct setup: a host may be behind a load balancer, or have no internet access on purpose. So
+//! a failed check never fails the command. It only keeps the command from saying "ready".
 
 #[cfg(test)]
 mod tests;

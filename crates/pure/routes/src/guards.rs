@@ -1,5 +1,7 @@
-//! Detects requests that would bypass a protected route. Such a request matches an open route, but the application may
-//! read its path as a path of the protected route.
+//! Detects requests that would bypass a route's access check, such as a password.
+//!
+//! The proxy matches such a request to an unprotected route. But the application may parse the request's path
+//! differently, and serve a page of the protected route.
 
 use std::sync::Arc;
 

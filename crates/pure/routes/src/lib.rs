@@ -1,11 +1,11 @@
 //! The routing logic of skep's built-in reverse proxy: compiles Traefik's labels, and other ways to ask for a route, to
 //! routers, middlewares and services.
 //!
-//! Decides which router a request belongs to, how a middleware changes it, and which certificates are due. Must not
-//! know sockets, clocks or the swarm's store. Managers compile the same labels as every host's proxy, so
-//! `skep explain` reports what the proxies do.
+//! This crate decides which router a request belongs to, how a middleware changes the request, and which certificates
+//! must be ordered or renewed. It must not know sockets, clocks or the swarm's store. Managers compile the same labels
+//! as every host's proxy, so `skep explain` reports what the proxies do.
 //!
-//! Read first: [`config`] (the result), then [`compile()`].
+//! Read first: [`config`] (the compiled configuration), then [`compile()`].
 #![forbid(unsafe_code)]
 
 pub mod access_log;

@@ -1,8 +1,8 @@
-//! Regular expressions as Go reads them, because labels are written for Traefik.
+//! Regular expressions in Go's syntax. Users write their routing labels for Traefik, which is a Go program.
 //!
-//! The crate `regex` matches as Go does, but reads some texts differently: `[\w-.]`, `[^[]`, `[a&&b]`, `{id}`,
-//! `\Q…\E`, `\<`, and `\w`, `\d`, `\s` and `\b`, which are ASCII in Go. So each expression is parsed by Go's grammar
-//! and written anew.
+//! The crate `regex` matches as Go does, but parses some patterns differently: `[\w-.]`, `[^[]`, `[a&&b]`, `{id}`,
+//! `\Q…\E` and `\<`. Also, `\w`, `\d`, `\s` and `\b` cover only ASCII in Go. So this module parses each expression by
+//! Go's grammar, and rewrites it in the syntax of `regex`.
 
 use std::borrow::Cow;
 use std::ops::Range;

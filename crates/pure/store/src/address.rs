@@ -1,6 +1,7 @@
 //! An index of the IP addresses in use on each network, by tasks, services, nodes and attached containers.
 //!
-//! `apply` uses it to refuse a duplicate address. A cursor per network keeps a freed address from being reused at once.
+//! The store uses the index to refuse a duplicate address. Each network also remembers the last address that was given
+//! out. The search for a free address starts after that one, so a freed address is not reused at once.
 
 use std::net::Ipv4Addr;
 

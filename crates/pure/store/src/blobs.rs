@@ -1,4 +1,5 @@
-//! The tables of secrets and configs. Both are named blobs, and differ only as [`BlobId`] says.
+//! The store's tables of secrets and configs. Both are named blobs and share this code. The trait [`BlobId`] has their
+//! differences.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! The events that applying a batch produces. Each has an object before and after the change. Docker's events, and the
-//! leader's list of objects to reconcile, are derived from them.
+//! The events that the store emits when it applies a batch of changes.
+//!
+//! Each event holds one object as it was before and after the change. `docker events`, and the leader's list of objects
+//! to reconcile, are derived from these events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,12 +1,14 @@
 //! The store: the swarm's replicated state, which every manager holds in memory.
 //!
-//! It has every object of the swarm, in immutable maps with indexes.
+//! The state has every object of the swarm, in immutable maps with indexes.
 //!
-//! It decides what a change may do to the state ([`Store::apply`]: total, deterministic, all or nothing) and what
-//! readers see (a [`View`]: an immutable clone). It must not know how changes are agreed on, or why they are proposed.
+//! [`Store::apply`] applies a batch of changes. It is deterministic, handles every input, and applies either the whole
+//! batch or nothing. Readers get a [`View`], an immutable clone of the state. This crate must not know how changes are
+//! agreed on, or why they are proposed.
 //!
-//! Read first: [`change`] (the possible changes), [`apply`](mod@apply) (their conditions), [`view`] (queries),
-//! [`event`] (what a change did), [`codec`] (what is written to disk), [`format`](mod@format) (which release reads it).
+//! Read first: [`change`] (the possible changes), [`apply`](mod@apply) (when a change is accepted), [`view`] (queries),
+//! [`event`] (what a change did), [`codec`] (what is written to disk), [`format`](mod@format) (which release can read
+//! the stored state).
 #![forbid(unsafe_code)]
 
 pub mod change;

@@ -1,4 +1,5 @@
-//! Reasons for refusing a batch, in the texts that Docker's clients look for.
+//! The errors with which the store refuses a batch of changes. They have Docker's wording, because Docker's clients
+//! match on the text.
 
 use serde::{Deserialize, Serialize};
 use skep_model::ErrorKind;

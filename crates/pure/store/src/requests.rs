@@ -2,8 +2,8 @@
 //! twice is applied once.
 //!
 //! The list of remembered proposals is bounded and is part of the replicated state, so every manager forgets the same
-//! proposal at the same log index. A proposal that is older than the list might be a forgotten duplicate.
-//! [`Request::since`] reveals such a proposal, and the store refuses it.
+//! proposal at the same log index. Each proposal carries the log index at which it was first sent ([`Request::since`]).
+//! If the list no longer reaches back to that index, the store refuses the proposal, because it might be a duplicate.
 
 use imbl::OrdMap;
 

@@ -1,4 +1,5 @@
-//! Inserts objects into the tables and indexes and removes them. Secrets and configs are in `blobs`.
+//! Adds objects, such as services and tasks, to the store's tables and indexes, and removes these objects again. The
+//! module `blobs` does the same for secrets and configs.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Imports Traefik's certificate resolvers: the certificates in `acme.json`, and the variables of their DNS providers.
+//! Imports Traefik's ACME setup into skep's proxy: the certificates in `acme.json`, and the environment variables that
+//! configure DNS challenges, such as a Cloudflare token.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Turns a YAML or TOML file into options with dotted keys, as flags and labels have them.
+//! Flattens a YAML or TOML configuration file of Traefik into options with dotted keys, such as
+//! `entrypoints.web.address`. Traefik's flags and labels have the same form.
 
 use skep_compose::{Node, Position, Value};
 use skep_model::Labels;

@@ -1,5 +1,7 @@
-//! Verifies the switch from Traefik to skep's proxy: chooses the requests to send before and after it, and decides
-//! which differences in the responses roll the switch back.
+//! Verifies the switch from Traefik to skep's proxy.
+//!
+//! This module chooses test requests, which are sent before and after the switch. It then compares the responses, and
+//! decides whether the switch must be rolled back.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The bundle: everything that a deploy reads, as one value that a client sends to a manager.
+//! `Bundle`, the value that a client sends to a manager for a deploy. It holds the Compose project's files, variables
+//! and options.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
-//! Finds the volume that earlier deploys of a stack used for a writable bind mount, such as `./data`. skep turns such a
-//! mount into a volume.
+//! skep stores a writable bind mount, such as `./data`, in a volume. This module finds the volume that earlier deploys
+//! of the stack used for such a mount.
 //!
-//! The mount thereby keeps its volume when the stack is deployed from another git clone, or when the Compose file
-//! moves.
+//! So the mount keeps its volume when the stack is deployed from another git clone, or when the Compose file moves.
 
 use std::collections::BTreeSet;
 

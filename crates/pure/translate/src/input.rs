@@ -1,5 +1,5 @@
-//! The context that every step of a translation shares: the loaded project, and helpers that report a refusal or a
-//! warning at a place in the file.
+//! The context that all steps share while they translate a Compose project to a stack: the loaded project, and helpers
+//! that report an error or a warning with its position in the Compose file.
 
 use std::cell::RefCell;
 use std::time::Duration;

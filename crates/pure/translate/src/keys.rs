@@ -1,8 +1,8 @@
 //! The tables of the Compose keys that a swarm refuses, and of the keys that have no effect in a swarm. Every other key
 //! is translated.
 //!
-//! A path is written as the loader's schema writes it: `*` is a name and `[]` an item of a list. A key counts only if
-//! it is set to something other than false, 0 or nothing. docs/reference/compose.md lists both tables.
+//! The tables name each key by its path, such as `services.*.provider`. In a path, `*` stands for any name and `[]` for
+//! an item of a list. A key that is false, 0 or empty counts as not set. docs/reference/compose.md lists both tables.
 
 use skep_compose::Node;
 

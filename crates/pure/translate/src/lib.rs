@@ -1,13 +1,14 @@
-//! Translates a loaded Compose project into a swarm stack. It decides what each Compose key means on several hosts, or
-//! refuses the key and suggests an alternative.
+//! Translates a loaded Compose project into a swarm stack. This crate decides what each Compose key means on several
+//! hosts, or refuses the key and suggests an alternative.
 //!
 //! ```text
 //!   client:   files --collect--> Bundle        manager:   Bundle --translate--> StackRequest
 //! ```
 //!
-//! Both run the same code, so the client reports errors at once, and the manager trusts no client. The crate knows
-//! nothing of the swarm's state but the stack's earlier revisions and the names of volumes.
-//! Files and variables reach it only through [`skep_compose::Files`].
+//! A `Bundle` holds the project's files, variables and options. The client and the manager both run the translation. So
+//! the client reports errors at once, and the manager need not trust the client. Of the swarm's state, this crate knows
+//! only the stack's earlier revisions and the names of volumes. It reads files and variables only through
+//! [`skep_compose::Files`].
 //!
 //! Read first: `stack.rs` has the order of the steps, `bundle.rs` the input, and `keys.rs` the keys that are refused.
 //! docs/reference/compose.md has the meaning of every key.

@@ -7,8 +7,9 @@
 //! | is writable, or does not exist | a volume; a deploy copies changed files into it, except the application's data |
 //! | is inside a path that became a volume | a subpath of that volume |
 //!
-//! `paths` chooses the volumes. `data` tells the application's data from shipped files. `pack` reads the shipped files.
-//! `trees` describes the result for the deploy's checks.
+//! The submodule `paths` chooses the volumes. `data` sorts files into the application's data and shipped files. `pack`
+//! puts the shipped files into archives. `trees` lists the files meant for each volume, so that a deploy can compare
+//! them with the volume's present files.
 
 mod data;
 mod pack;

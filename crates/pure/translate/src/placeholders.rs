@@ -1,5 +1,5 @@
-//! Placeholders for secret variables. While a project is loaded, a placeholder stands in for the value, so that no
-//! message or spec can contain the value.
+//! Placeholders for the stack variables that are marked as secret. While a Compose project is loaded, a placeholder
+//! stands in for each such value, so that no error message or spec can contain the value.
 
 use std::collections::BTreeMap;
 

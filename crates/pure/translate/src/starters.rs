@@ -1,4 +1,5 @@
-//! The templates of `skep new` and of the dashboard: plain Compose files, whose first line describes them.
+//! The starter projects that `skep new` and the dashboard offer, such as `postgres`. Each is an ordinary Compose file
+//! with a description in its first line.
 
 use std::collections::BTreeMap;
 

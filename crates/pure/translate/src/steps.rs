@@ -1,5 +1,5 @@
-//! Translates the Compose key `pre_start`. Each step becomes a migration: a job that runs before the service, with the
-//! service's mounts, networks, secrets and variables.
+//! Translates the Compose key `pre_start`, a list of steps such as database migrations. Each step becomes a job that
+//! runs before the service, with the service's mounts, networks, secrets and variables.
 //!
 //! A step with `per_replica` becomes an init container instead. All later steps then become init containers too,
 //! because they must wait for that step. The steps of a sidecar, a service that runs in the tasks of another service,

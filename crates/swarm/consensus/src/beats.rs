@@ -1,8 +1,9 @@
 //! Timer coalescing: aligns periodic messages to common moments (beats), so that a host wakes once for several
 //! messages.
 //!
-//! tokio's timer wheel keeps a timer that is more than 64 ms away in a slot of 64 ms. It wakes at the start of the
-//! slot, and again when the timer is due. A timer that is due at the start of a slot wakes it only once.
+//! The beats are 64 ms apart, to match tokio's timer wheel. That wheel sorts timers that are more than 64 ms away into
+//! slots of 64 ms. tokio wakes at the start of a timer's slot, and again when the timer is due. So a timer that is due
+//! exactly at the start of a slot causes only one wake-up.
 
 use std::time::Duration;
 

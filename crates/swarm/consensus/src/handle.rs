@@ -1,4 +1,5 @@
-//! [`Consensus`], the handle for the rest of the program: open, propose, read, follow changes, and shut down.
+//! [`Consensus`], the handle through which the rest of the daemon uses Raft. Its methods start and stop Raft, propose
+//! changes, read the state, and subscribe to changes.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! State machine: applies committed batches to the store in order, publishes each result, and takes snapshots.
+//! The Raft state machine: applies committed batches of changes to the store in order, passes each new state to the
+//! store's readers, and takes snapshots.
 //!
 //! The store is in memory. After a restart, it is rebuilt from the newest snapshot and the log after it.
 

@@ -2,10 +2,10 @@
 //! first half of a random 192-bit nonce.
 //!
 //! Plain AES-256-GCM is not enough: its 96-bit nonce is safe for only 2^32 random draws, and a counter repeats when a
-//! file is restored from a backup. With 192 random bits, no state and no practical limit is needed.
+//! file is restored from a backup. Random nonces of 192 bits need no counter, and in practice never repeat.
 //!
-//! A sealed record is `version || nonce || ciphertext || tag`. Its kind and position (its [`Place`]) are authenticated
-//! but not stored, so that a record that was moved does not open.
+//! An encrypted record is `version || nonce || ciphertext || tag`. Its kind and position (its [`Place`]) are
+//! authenticated but not stored, so a record that was moved to another position cannot be decrypted.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{cmac, rand};

@@ -1,5 +1,6 @@
-//! The files of a fetched commit, read from git's objects. They appear below [`ROOT`] in a file system that has nothing
-//! else, so no path or link can lead to a file of the host.
+//! Presents a fetched git commit as a file system, by reading git's objects.
+//!
+//! This file system has only the commit's files, below [`ROOT`]. So no path or link can lead to a file of the host.
 //!
 //! Submodules and the files of Git LFS are added by `completion`. Until then, reading them is an error.
 

@@ -1,16 +1,19 @@
 //! Prepares deploys on a manager, from Compose files that a client sends or that a git commit contains.
 //!
-//! On the leader, it also polls the git branches that stacks follow (ADR 0034), and the registries of services with
-//! automatic image updates. "Admission control" in the diagram is the admission control of the crate `access`.
+//! On the leader, this crate also polls the git branches that stacks are deployed from (ADR 0034), and the registries
+//! of services with automatic image updates.
+//!
+//! In the diagram, a `Bundle` is the files that a client sends. Admission control, in the crate `access`, then accepts
+//! or refuses the deploy.
 //!
 //! ```text
 //!   Bundle ------------------------------+
 //!   git --fetch--> Commit --collect, build--> translate --> Deployment --> admission control
 //! ```
 //!
-//! The crate only does the I/O. `translate` gives the files their meaning, `access::git` checks roles,
-//! `control::following` says when to poll and which commit to try, and the crate `forge` has the protocols of the git
-//! servers' APIs. It must not know API routes.
+//! This crate only does the I/O, and must not know API routes. `translate` turns the Compose files into a stack,
+//! `access::git` checks roles, and `control::following` says when to poll and which commit to try. The crate `forge`
+//! has the protocols of the git servers' APIs.
 //!
 //! Read first: [`Deployer`], then `follow`, then `git`.
 

@@ -1,9 +1,11 @@
 //! Audit log: one line of JSON for each change that a user or client requested, written by the manager that received
 //! the request.
 //!
-//! The file is `<data-root>/audit.log`, outside `swarm/`, so that it survives leaving a swarm. At `MAX_BYTES` it is
-//! rotated to `audit.log.1` and so on. It omits what control loops and agents do by themselves, except for the
-//! leader's rollbacks, and has only names and ids: no values, no tokens, no labels.
+//! The file is `<data-root>/audit.log`. It is outside the folder `swarm/`, so it stays when the host leaves the swarm.
+//! At `MAX_BYTES` the file is rotated to `audit.log.1` and so on.
+//!
+//! The log omits what skep does by itself, except for the leader's rollbacks. It has only names and ids: no values, no
+//! tokens, no labels.
 
 use std::fs;
 use std::io::Write;

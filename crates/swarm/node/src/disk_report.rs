@@ -1,4 +1,5 @@
-//! What this host reports to the leader about its disk. `disk` writes it, and the agent's session reads it.
+//! The flag that says whether this host's disk is nearly full. The module `disk` sets the flag, and the node's session
+//! with the leader reports it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

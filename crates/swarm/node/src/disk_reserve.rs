@@ -1,7 +1,7 @@
-//! A ballast file that reserves space for the time when the disk is full.
+//! A ballast file that reserves disk space, so that the daemon and tasks can still start when the disk is full.
 //!
-//! It is shrunk in small steps, each just before the space is needed, because the program that filled the disk would
-//! otherwise take all the space at once.
+//! The file is shrunk in small steps, each just before the space is needed. Otherwise the program that filled the disk
+//! would take all the freed space at once.
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,7 @@
-//! Applies two of the swarm's settings on this host. It trusts the CA certificates in `trusted-ca`, and it opens the
-//! host's kubelet port while the Kubernetes API is switched on.
+//! Applies two of the swarm's settings on this host.
+//!
+//! The host trusts the CA certificates in the setting `trusted-ca`. While the Kubernetes API is switched on, the host
+//! also listens on the kubelet's port.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Node names. Cloud-init and DHCP name many hosts after the daemon has started, so the name is read when it is needed.
+//! This node's name, which by default is the hostname. The hostname is read anew at each use, because cloud-init or
+//! DHCP often sets it after the daemon has started.
 
 /// The node's name in the swarm.
 #[derive(Clone, Debug)]

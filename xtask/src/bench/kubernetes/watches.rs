@@ -1,4 +1,5 @@
-//! Measures the cost of a write that many clients watch, with few and with many other objects of its kind.
+//! Measures the time to update a Kubernetes object while many clients watch objects of that kind. It compares a cluster
+//! that has few such objects with one that has many.
 
 use super::cluster::Cluster;
 use crate::bench::Figures;

@@ -1,4 +1,5 @@
-//! Time until every host knows of a change: a new task, a removed task, a dead host, a host that is reachable again.
+//! Measures the time until every host knows of a change: a new task, a removed task, a dead host, or a host that is
+//! reachable again.
 //!
 //! The benchmark queries DNS in a container on every host. A host updates its DNS names last, after its load balancers
 //! and its routing mesh. So a correct DNS answer shows that the host has applied the whole change.

@@ -1,8 +1,10 @@
 //! Keeps a deploy or a service update from failing while one of its volumes is converted to a replicated volume.
 //!
-//! The time that a new task waits for the data to be copied does not count against the update's deadline, up to a day.
-//! The conversion must also stop the volume's tasks once. It postpones that stop until the deploy or update has ended,
-//! unless one of the tasks has no node yet, because that task may be waiting for the conversion.
+//! A conversion copies the volume's data, and must stop the volume's tasks once.
+//!
+//! The time that a new task waits for the copying does not count against the update's deadline, up to a day. The
+//! conversion does not stop the tasks until the deploy or update has ended. The exception is when one of the tasks has
+//! no node yet, because that task may be waiting for the conversion.
 
 use std::time::Duration;
 

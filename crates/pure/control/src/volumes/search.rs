@@ -1,9 +1,9 @@
 //! Asks all nodes whether they have files in a task's volume or bind mount. This is needed when the swarm has not
 //! recorded which node holds the data.
 //!
-//! The leader asks before it places the task, and before the task's other volumes move to another node. The questions
-//! are derived from the waiting tasks, so they need no stored state. Each question carries the task's creation time,
-//! and the answer repeats that time. This proves that the host searched after the task was created.
+//! The leader asks before it places the task, and before the task's other volumes move to another node. The leader
+//! stores no questions: it derives them from the tasks that wait for a node. Each question carries the task's creation
+//! time, and a node's answer repeats that time. This proves that the node searched after the task was created.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Chooses a second node to keep a standby, a periodically updated copy of volumes that are mounted together
-//! (ADR 0031).
+//! Chooses the node for a *standby*: a periodically updated copy of a volume on a second node (ADR 0031). Volumes that
+//! a task mounts together get their standbys on the same node.
 //!
-//! If the node with the volumes goes down and a label allows a failover, this module replaces the volumes with their
-//! standby.
+//! This module also fails over to the standby when the volume's own node goes down, if the label
+//! `skep.volume.standby.promote` allows that.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

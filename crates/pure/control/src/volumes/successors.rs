@@ -1,8 +1,7 @@
-//! Predicts which tasks with bind mounts would start on another node if their services' named volumes moved to that
-//! node.
+//! Lists the tasks with bind mounts that would have to follow a named volume to another node.
 //!
-//! Bind-mounted folders do not move with the volumes. So the leader first checks that the other node has the folders
-//! that the predicted tasks mount.
+//! A bind-mounted folder does not move with the volume. So before a move, the leader checks that the other node has the
+//! folders that these tasks mount.
 
 use std::sync::Arc;
 

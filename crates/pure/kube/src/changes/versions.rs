@@ -1,5 +1,5 @@
-//! Tracks the `resourceVersion` of objects that are partly computed, such as a Deployment with its status. The store
-//! does not know when such an object last changed.
+//! Tracks the `resourceVersion` of Kubernetes objects that are partly computed, such as a Deployment with its status. A
+//! computed part can change without a write to the stored object.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,8 @@
 //! Stores the HTTP routes of a Kubernetes object, and decides who may change them.
 //!
-//! An operator is a user whose rights are limited to certain stacks. An operator may write an object again with the
-//! routes that an admin has deployed, but may not add or change a route. The reason is that a route could capture
-//! requests that are meant for any other stack. The same rule applies to the routing labels of Docker services.
+//! Only an admin may add or change a route, because a route could capture requests that are meant for any stack. An
+//! *operator*, a user whose rights are limited to certain stacks, may write the object only if its routes stay the
+//! same. The same rule applies to the routing labels of Docker services.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! The kinds `IngressClass` and `GatewayClass`.
 //!
-//! skep's proxy serves the routes of a class whose controller field names skep. It also serves the routes of a class
-//! that nobody has created, if the class has a name that usually means public access, such as `nginx`.
+//! An Ingress or a Gateway names its class. skep's proxy serves such an object if the controller field of the class
+//! names skep. If the class does not exist, the proxy serves the object only if the class name usually means public
+//! access, as `nginx` does.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

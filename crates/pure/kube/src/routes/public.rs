@@ -1,8 +1,8 @@
-//! A route can name an `IngressClass`, a `GatewayClass` or a Gateway that nobody has created. This module decides for
-//! which such names skep's proxy serves the route anyway.
+//! Decides whether skep's proxy serves a route whose `IngressClass`, `GatewayClass` or Gateway does not exist. The
+//! decision depends on the name of the missing object.
 //!
 //! Clusters often keep a route private by giving it a private class, but skep's proxy answers on every host. A private
-//! class can have any name, so this module lists the names that are known to be public.
+//! class can have any name, so the proxy serves the route only if the name is known to be public, such as `nginx`.
 
 /// The names under which controllers install themselves. Amazon's `alb` is missing, because it is private by default.
 const CONTROLLERS: &str = "apisix caddy cilium contour eg envoy gce haproxy istio kong nginx skep traefik";

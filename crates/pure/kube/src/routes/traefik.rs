@@ -1,5 +1,7 @@
-//! Traefik's custom resources, such as `IngressRoute` and Middleware. Each object is converted to the options that
-//! Traefik's labels would have, because the proxy already reads those options.
+//! Traefik's custom resources, such as `IngressRoute` and Middleware.
+//!
+//! skep's proxy already reads Traefik's Docker labels, such as `traefik.http.routers.NAME.rule`. So each object is
+//! converted to options of the same form as these labels.
 
 mod definitions;
 mod forward_auth;

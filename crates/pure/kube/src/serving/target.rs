@@ -1,4 +1,5 @@
-//! Reads from a request's method and URL which objects it is about, and what it does with them.
+//! Parses the method and URL of a Kubernetes API request into a `Target`: an operation, such as list or patch, and the
+//! objects that the operation applies to.
 
 use skep_access::kubernetes::Action;
 use skep_kubeapi::{Resource, Status};

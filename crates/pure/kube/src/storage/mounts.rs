@@ -1,4 +1,5 @@
-//! Builds the mounts for a pod's claims and NFS volumes. The caller adds the path in the container.
+//! Builds the swarm mounts for a pod's `PersistentVolumeClaims` and NFS volumes. These mounts have only a source: the
+//! caller sets the target path in the container.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,11 +1,12 @@
 //! Applies the Kubernetes manifests of real applications, and prints which applications skep accepts and why it refuses
-//! the others. The manifests are not in this repository.
+//! the others. The manifests are not in this repository, so name their folder:
 //!
 //!     SKEP_KUBE_CORPUS=FOLDER cargo test -p skep-kube corpus -- --nocapture
 //!
-//! The folder has one file of manifests for each application, and a file `ORIGINS` with lines `FILE step STEP …`. A
-//! `STEP` of `-` means that skep may refuse the application. With any other `STEP`, a refusal fails the test. Without
-//! `SKEP_KUBE_CORPUS`, the test uses skep's own sample in `src/tests/corpus`.
+//! The folder has one file of manifests for each application. Its file `ORIGINS` lists these files, in lines such as
+//! `shop.yaml step 1`. Only the first and the third word of a line matter. If the third word is `-`, skep may refuse
+//! the application. Otherwise a refusal fails the test. Without `SKEP_KUBE_CORPUS`, the test uses skep's own sample in
+//! `src/tests/corpus`.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,7 @@
-//! Tests of cases that could expose something by accident: a load balancer that is meant to be private, `except` in a
-//! network policy, and a service account that asks for a Docker service's logs.
+//! Tests that the Kubernetes API exposes nothing by accident.
+//!
+//! It must refuse a load balancer that is meant to be private, and a network policy with an invalid `except` range. It
+//! must also keep a service account from reading a Docker service's logs.
 
 use serde_json::json;
 use skep_access::kubernetes::User;

@@ -1,4 +1,5 @@
-//! Tests of the rights and tokens of service accounts, and of the review requests that ask about them.
+//! Tests of the rights and tokens of Kubernetes service accounts, and of the requests that check a right or a token,
+//! such as `TokenReview`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,8 +1,9 @@
 //! Garbage collection of Kubernetes objects whose owner (in `ownerReferences`) has disappeared without a delete
 //! request, or has never existed.
 //!
-//! When an object is written, skep records which of its owners could be missing in one of these ways. So the leader's
-//! background clean-up has to check only the objects with such a record.
+//! An owner can disappear in this way if it is a pod, or an object that skep only computes. When an object is written,
+//! skep records whether it has such an owner or a missing one. The leader's background clean-up then has to check only
+//! the objects with such a record.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! Takes an object from the delete request to its removal from the store.
+//! Carries out the deletion of a Kubernetes object, up to the object's removal from the store.
 //!
 //! An object that cannot be removed yet is marked as terminating. The leader's background clean-up retries the removal
-//! after each change of the state. As in Kubernetes, a finalizer records what is to happen to the object's dependents.
+//! after each change of the state. As in Kubernetes, a finalizer on the object records whether the objects that it owns
+//! are to be deleted first or orphaned.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

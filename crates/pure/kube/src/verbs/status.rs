@@ -1,4 +1,5 @@
-//! Keeps writes to an object apart from writes to its status. Only the subresource `status` may change the status.
+//! Enforces Kubernetes' rule for the subresource `status`: a write to it changes an object's status but not its spec,
+//! and an ordinary write leaves the status as it is.
 
 use serde_json::Value;
 use skep_kubeapi::Status;

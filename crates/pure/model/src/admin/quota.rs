@@ -1,4 +1,5 @@
-//! A stack's quota: the limits on CPU, memory and replicas that an admin sets for the users who may change that stack.
+//! A stack's quota: limits on the stack's CPU, memory and replicas. An admin sets the quota, and it binds operators,
+//! the users whose rights are limited to certain stacks.
 
 use serde::{Deserialize, Serialize};
 

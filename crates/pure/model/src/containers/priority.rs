@@ -1,5 +1,5 @@
-//! The low CPU, disk and out-of-memory priorities of builds, backups and preview stacks. These priorities let
-//! production services have processor time and memory first.
+//! Constants that give image builds, backups and previews (temporary copies of a stack) a low priority, so that
+//! production services get CPU, disk and memory first.
 
 /// A tenth of a container's usual weight. With less, a busy loop in production would hold up the build that mends it.
 pub const LOW_CPU_SHARES: i64 = 100;

@@ -1,10 +1,10 @@
-//! Compares the project files that a deploy copies into a writable volume (the *seed*) with the files in that volume
-//! (ADR 0033).
+//! Compares a volume's files with its *seed*. The seed is the files of a Compose project that a deploy copies into a
+//! writable volume (ADR 0033).
 //!
 //! The comparison is three-way, between the new seed, the record of what the last deploy copied, and the volume's
-//! files. A deploy uses the comparison to refuse changes that would lose data. The node uses the same comparison to
-//! decide what to copy, so the two agree. All paths are relative to the volume's root. [`names`] guesses the kind of a
-//! file from its name.
+//! files. A deploy uses the comparison to refuse changes that would lose data. The volume's node uses the same
+//! comparison to decide what to copy, so the deploy and the node agree. All paths are relative to the volume's root.
+//! [`names`] guesses from a file's name whether the file is code or data.
 
 pub mod names;
 

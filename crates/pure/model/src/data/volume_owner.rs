@@ -1,4 +1,4 @@
-//! Checks which stack owns a volume before a task of an operator may mount the volume. An operator is a user whose
+//! Checks that a task which an operator has deployed mounts only volumes of its own stack. An operator is a user whose
 //! rights are limited to certain stacks.
 //!
 //! Only the node that has the volume knows the volume's labels, driver and options. So the checks run on that node, or

@@ -1,7 +1,8 @@
-//! Automation: what the leader does to a service by itself because a label asks for it (ADR 0038).
+//! Automation: features such as autoscaling, schedules and image updates, in which the leader changes a service by
+//! itself because a label asks for it (ADR 0038).
 //!
-//! Each feature has a [`Policy`], which is read from the service's labels, and a part of the service's
-//! [`AutomationRecord`], which the leader writes.
+//! Each feature has a [`Policy`], which is read from the service's labels. The leader keeps the feature's state in the
+//! service's [`AutomationRecord`].
 
 pub mod canary;
 pub mod commands;

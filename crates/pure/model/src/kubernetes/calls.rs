@@ -1,4 +1,5 @@
-//! The service mesh rules for calls between pods. Such calls pass through the proxies when an Istio object asks for it.
+//! The service mesh rules for calls between pods. If an Istio object asks for it, such a call passes through skep's
+//! built-in proxy on the caller's host and on the called pod's host.
 //!
 //! ```text
 //! pod --> the Service's address, in its host's proxy ==mutual TLS==> proxy of the other pod's host --> pod

@@ -1,8 +1,8 @@
 //! The routes of one Ingress, HTTPRoute, TCPRoute or VirtualService of the Kubernetes API.
 //!
 //! A route's conditions are stored as typed values, and not as text in Traefik's rule syntax. So a crafted path or
-//! header value cannot change the meaning of a route. Traefik's own Kubernetes objects already contain such rule text,
-//! and become [`RouteSet::definitions`].
+//! header value cannot change the meaning of a route. The exception is Traefik's own kinds, such as `IngressRoute`.
+//! Users write their rules as such text, which is stored in [`RouteSet::definitions`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,7 +1,7 @@
-//! Guesses from its words whether a log line reports an error.
+//! Guesses whether a log line reports an error, by looking for words such as `failed` or `panic`.
 //!
-//! Programs share no log format, but they use the same words. A wrong guess does little harm, because a program's error
-//! count is compared only with its own earlier counts.
+//! Programs have no common log format, but they use the same words for errors. A wrong guess does little harm, because
+//! a program's error count is compared only with its own earlier counts.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {

@@ -1,5 +1,6 @@
-//! The TLS certificates that the swarm orders for its proxy, with the keys and ACME challenges that this needs.
-//! Certificates that users supply are secrets instead: see [`crate::routing::proxy::Purpose`].
+//! The TLS certificates that the swarm orders for its built-in proxy, with their keys and ACME challenges.
+//!
+//! A certificate that a user supplies is stored as a Swarm secret instead: see [`crate::routing::proxy::Purpose`].
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The compiled form of cert-manager's Certificates and issuers, which the leader reads.
 //!
-//! Each resource has the name of its Kubernetes object. A Secret is named by kind, namespace and name, as in
-//! `secrets/shop/tls`.
+//! Each compiled record has the same name as its Kubernetes object. A record refers to a Secret by kind, namespace and
+//! name, as in `secrets/shop/tls`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

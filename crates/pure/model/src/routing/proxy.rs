@@ -1,7 +1,7 @@
 //! The types that the leader, the hosts and the CLI share for the built-in reverse proxy.
 //!
-//! They describe what the leader sends to the hosts' proxies, and what `skep proxy` shows. The crate `routes` gives
-//! labels their meaning.
+//! The types describe what the leader sends to the hosts' proxies, and what `skep proxy` shows. A service's routing
+//! labels are not parsed here, but in the crate `routes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! Kubernetes' view of a node for scheduling: its name, labels and taints, and whether a pod's selectors and
-//! tolerations allow it.
+//! Gives a swarm node the name, labels and taints that it has in Kubernetes, and checks whether a pod's selectors and
+//! tolerations let the pod run on the node.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,7 @@
 //! Alert inhibition: finds the alerts that are only a consequence of an alert that was already sent.
 //!
-//! Such an alert is listed, but not sent. An alert that a service is down, or fails its visitors, is always sent.
+//! Such an alert is listed, but not sent. The exceptions are the alerts that a service is down or does not serve its
+//! visitors. These are always sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! The rules that decide when a service is abnormal. They compare its errors and response times with its own past, and
-//! look for limits that the kernel enforces on its tasks.
+//! The rules that decide when a service is abnormal.
+//!
+//! The rules compare the service's errors and response times with its own past. They also check whether its tasks run
+//! into limits that the kernel enforces.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Raises a signal when an API token is about to expire, or has recently expired.
+//! Warns when an API token is about to expire, or has recently expired. The warning is stored as a *signal*, like an
+//! abnormal measurement.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The compiler: turns the proxy's settings and the labels of all services into its configuration. A mistake disables
-//! only the routes that depend on it.
+//! Compiles the proxy's configuration from the proxy's settings and the labels of all services. An invalid label or
+//! setting disables only the routes that depend on it.
 
 mod east_west;
 mod filters;

@@ -1,7 +1,8 @@
 //! Authenticated encryption (sealing) with a secret.
 //!
-//! It uses AES-256-GCM, with a key that HKDF-SHA256 derives for each purpose and salt, so that no nonce is used twice.
-//! Data that was sealed for one purpose cannot be opened for another.
+//! The cipher is AES-256-GCM. HKDF-SHA256 derives its key from the secret, a salt, and a text that names the data's
+//! purpose. So no nonce is used twice with one key, and data that was encrypted for one purpose cannot be decrypted for
+//! another.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};

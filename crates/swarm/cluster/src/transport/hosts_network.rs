@@ -1,8 +1,8 @@
 //! Opens sockets on the *hosts' network*: a hidden overlay network that carries the swarm's own traffic when the
 //! setting `network.anywhere` connects hosts behind NAT (ADR 0039).
 //!
-//! That network has its own namespace. So its addresses cannot collide with the host's, no firewall is in the way, and
-//! peers reach nothing there but port 7946.
+//! That network has its own network namespace. So its addresses cannot collide with the host's addresses, and the
+//! host's firewall does not apply. The only port that peers can reach on that network is 7946.
 
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4};

@@ -1,9 +1,11 @@
-//! Cluster RPC: gRPC over mutual TLS, with sockets and certificates of our own.
+//! Cluster RPC, the calls between a swarm's hosts: gRPC over mutual TLS. This module opens the sockets and sets up TLS
+//! itself, with the node's certificate.
 //!
 //! Messages are thin protobuf envelopes around MessagePack values (see `proto/cluster.proto`). With plain protobuf,
 //! every type of the model would need a second definition, and the two would drift apart.
 //!
-//! This module identifies the caller by a verified certificate. `manager/access.rs` decides what the caller may do.
+//! This module identifies the caller by a verified certificate. `manager/access.rs` in the crate `node` decides what
+//! the caller may do.
 
 mod client;
 mod hosts_network;

@@ -1,5 +1,7 @@
-//! Connection draining: waits until a container has answered its open requests, within the limits of its [`Drain`]. It
-//! watches the kernel's sockets, so it works for any program and protocol.
+//! Connection draining: before a container is stopped, waits until the container has answered its open requests.
+//! [`Drain`] limits the wait.
+//!
+//! This module watches the kernel's sockets, so it works for any program and protocol.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

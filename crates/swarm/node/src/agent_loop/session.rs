@@ -1,7 +1,9 @@
-//! Session with the leader: finds the leader, reports this host's tasks and receives its assignments.
+//! This node's session with the leader. The node finds the leader, reports the states of its tasks, and receives its
+//! *assignments*, such as the tasks that it should run.
 //!
-//! A bidirectional stream carries heartbeats, reports and assignments. If it breaks or falls silent (`agent::session`
-//! decides when), the node asks all managers at once. Meanwhile, tasks keep running.
+//! A bidirectional stream carries heartbeats, reports and assignments. If the stream breaks or falls silent, the node
+//! contacts all managers at once to find the leader again. `agent::session` decides when to do so. Meanwhile, tasks
+//! keep running.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

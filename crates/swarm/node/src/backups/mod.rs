@@ -7,7 +7,11 @@
 //!                           +--states--> the volumes' keeper --> report --> session
 //! ```
 //!
-//! Read first: `follower`, then `job`. `queries` reads a target for a user, outside any run.
+//! In the diagram, `follower` is the loop that carries out the leader's orders, and the *target* is the backup storage.
+//! The *keeper* is this host's main loop for volumes, whose report goes to the leader.
+//!
+//! Read first: `follower`, then `job`. `queries` answers a user's short requests to the backup storage, such as listing
+//! the backups.
 
 mod commands;
 mod dump;

@@ -1,4 +1,5 @@
-//! The jobs that restore a volume, a folder of the host, or one path in them.
+//! The jobs that restore data from a backup: a whole volume, a whole folder of the host, or a single path inside
+//! either.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Finds out which images services and containers need.
+//! Finds out which of this host's images are needed by services or containers, so that the clean-up of a full disk
+//! keeps those images.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

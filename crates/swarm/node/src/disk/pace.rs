@@ -1,4 +1,5 @@
-//! Decides how often the disk is measured. The kernel sends no event when it fills, and an idle host should sleep.
+//! Decides how often the disk's free space is measured. Polling is needed because the kernel sends no event when a disk
+//! fills up, but an idle host should wake rarely.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Supplies what a manager needs to serve the Kubernetes API: a TLS certificate, and every new state of the store.
+//! Supplies what a manager needs to serve the Kubernetes API: a TLS certificate, and a feed of every change to the
+//! swarm's state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

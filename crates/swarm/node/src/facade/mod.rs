@@ -1,8 +1,9 @@
 //! This crate's public API, which the HTTP API in the crate `server` calls: operations on the swarm, nodes, services,
 //! tasks, networks, secrets, configs, logs and events.
 //!
-//! There is one file for reading each kind of object. Every user's write goes through [`Node::write`], which returns
-//! when the write is committed and applied on this manager, so that the next read of [`Node::view`] has it.
+//! Each kind of object has one file with its read operations. Every write by a user goes through [`Node::write`]. That
+//! call returns when the write is committed and applied on this manager, so the next call of [`Node::view`] sees the
+//! write.
 
 mod admission;
 mod backups;

@@ -1,5 +1,6 @@
-//! A manager that waits for `docker swarm unlock` after its daemon has started. It takes no part in the swarm, and its
-//! host keeps running the tasks that were last assigned to it.
+//! The state of a manager whose daemon has started with autolock on, and that waits for `docker swarm unlock`.
+//!
+//! The manager takes no part in the swarm. Its host keeps running the tasks that were last assigned to the host.
 
 use std::sync::Arc;
 use std::time::Duration;

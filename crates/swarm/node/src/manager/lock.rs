@@ -1,4 +1,4 @@
-//! Autolock: locks this manager's keys with the unlock key in the cluster object (`--autolock`).
+//! Autolock (`--autolock`): keeps this manager's keys on disk encrypted with the swarm's current unlock key.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Server side of cluster RPC. Each call first checks who may make it.
+//! A manager's server for the RPC calls between the swarm's hosts. Each handler first checks that the caller may make
+//! the call.
 
 use std::net::SocketAddr;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! Finds out which image a name such as `app:latest` refers to now. `docker run` needs the answer, and so does a
-//! service unless the user has pinned its image to a digest.
+//! Finds out which image a name such as `app:latest` refers to now. The answer is needed for `docker run`, and for a
+//! service whose image the user has not pinned to a digest.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,7 +1,7 @@
 //! Adds the states of backup jobs to the host's volume report.
 //!
-//! This runs outside the main volume loop (`keeper`), which may block on the disk. It must not be delayed, because
-//! containers on other hosts stay frozen until the leader has these states.
+//! This code runs outside the main volume loop (`keeper`), which may block on the disk. The states must reach the
+//! leader without delay, because a backup keeps containers on other hosts frozen until then.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Carries out the leader's orders about this host's volumes: creating, moving and replicating them (ADR 0027).
-//! `agent::volumes` decides the steps, and the engine takes them.
+//! Carries out the leader's orders to create, move and replicate this host's volumes (ADR 0027). `agent::volumes`
+//! decides the steps, and the container engine carries them out.
 //!
 //! ```text
 //! assignments --orders--> keeper --steps--> engine's volumes --survey--> report --> session
@@ -8,7 +8,11 @@
 //!             --orders--> replication --steps--> DRBD; the keeper reports its block copies (ADR 0054)
 //! ```
 //!
-//! Read first: `keeper`. `agent_loop/volume_gate.rs` keeps containers off the wrong copy.
+//! `keeper` is the main loop. `fetch` receives a volume that moves to this host. `standbys` and `update` keep copies of
+//! other nodes' volumes up to date. On the volume's *home*, the node that holds the data, `serve` sends the files and
+//! `freeze` pauses the containers that write to them. A *pipe* carries files, and a *line* is a control connection.
+//!
+//! Read first: `keeper`. `agent_loop/volume_gate.rs` keeps a container from starting on an outdated copy of a volume.
 
 mod arrivals;
 mod fetch;

@@ -1,5 +1,7 @@
-//! Istio's kind `AuthorizationPolicy`. A policy with an unsupported condition is refused, because without the condition
-//! its rule would match more requests.
+//! Istio's kind `AuthorizationPolicy`.
+//!
+//! skep refuses a policy that has an unsupported condition. Ignoring the condition would make the policy match more
+//! requests than its author meant.
 
 use std::net::Ipv4Addr;
 

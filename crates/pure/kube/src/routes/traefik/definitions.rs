@@ -1,5 +1,5 @@
-//! Collects the proxy options that one Traefik object defines, and writes references to other objects with Traefik's
-//! naming scheme.
+//! Collects the options for skep's proxy that one of Traefik's Kubernetes objects defines. Also builds the names by
+//! which such objects refer to each other (`NAMESPACE-NAME`, as in Traefik).
 
 use serde_json::Value;
 use skep_kubeapi::Status;

@@ -1,5 +1,5 @@
-//! Property tests of rollouts under random readiness changes, node failures, deletions and updates. The rollout's
-//! bounds are checked after each decision of the leader.
+//! Property tests of rollouts under random readiness changes, node failures, deletions and updates. Limits such as
+//! `maxSurge` and `maxUnavailable` are checked after each decision of the leader.
 
 use std::collections::BTreeSet;
 

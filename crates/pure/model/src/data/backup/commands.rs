@@ -1,4 +1,5 @@
-//! Commands that run in a task before and after the backup of its volumes. docker-volume-backup's labels ask for them.
+//! Commands that run in a task before and after a backup of the task's volumes. Users set these commands with the
+//! labels of the third-party tool `docker-volume-backup`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,7 @@
-//! Decides which snapshots count as this swarm's own, so that a restore may choose them automatically. Any other
-//! snapshot is restored only if the user gives its id.
+//! Decides which backups (snapshots) count as this swarm's own: those that it made, and those from the swarms that it
+//! was restored from, up to the restored moment.
+//!
+//! A restore may choose such a snapshot automatically. Any other snapshot is restored only if the user gives its id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,8 @@
 //!
 //! The labels are gone when a deploy drops them, when the service is removed, or between two runs of a job.
 //!
-//! The backup method is not stored, because the method depends on the program that currently uses the volume.
+//! The backup method, such as freezing the containers or dumping a database, is not stored. The method depends on the
+//! program that currently uses the volume.
 
 use std::time::Duration;
 

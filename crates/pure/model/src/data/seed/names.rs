@@ -1,6 +1,8 @@
-//! Guesses from a file's name whether it is source code, data such as a database or uploads, or disposable.
+//! Guesses from a file's name whether the file is source code, application data (such as a database or uploads), or
+//! disposable (such as a cache).
 //!
-//! The guesses spare users a declaration in the usual cases. A wrong guess never replaces a file that a task wrote.
+//! A deploy treats code and data in a bind-mounted folder differently. With these guesses, users rarely have to declare
+//! which is which. Even after a wrong guess, a deploy never replaces a file that a task wrote.
 
 use crate::containers::shipped::split;
 

@@ -1,4 +1,4 @@
-//! An image that a host pulls in advance, before the tasks of a volume move to it.
+//! An image that a host pulls in advance, because a volume and the tasks that use it may move to that host.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
-//! A replicated volume: two block copies on two hosts, which the kernel's DRBD keeps equal (ADR 0054).
+//! The types for a replicated volume: a block device with two copies on two hosts, which the kernel's DRBD keeps equal
+//! (ADR 0054).
 //!
-//! [`Replication`] is the leader's record, [`ReplicationOrder`] tells one host its part, and [`BlockCopy`] is that
-//! host's report. [`labels`] reads what the user asks for.
+//! [`Replication`] is the leader's record of the volume. [`ReplicationOrder`] tells one host what to do with its copy,
+//! and [`BlockCopy`] is that host's report. [`labels`] reads the labels by which a user asks for replication.
 
 pub mod labels;
 mod order;

@@ -1,5 +1,5 @@
-//! The types for a volume's warm standby: a periodically updated copy on a second host, which is always consistent
-//! (ADR 0031).
+//! The types for a volume's warm standby: a copy on a second host that is updated periodically. The copy always shows
+//! the volume as it was at one moment (ADR 0031).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

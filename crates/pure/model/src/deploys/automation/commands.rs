@@ -1,4 +1,5 @@
-//! Commands that run by a schedule inside a running task. Ofelia's `job-exec` labels ask for them.
+//! Commands that run on a schedule inside a running task. Users set these commands with the `job-exec` labels of
+//! Ofelia, a third-party job scheduler for Docker.
 
 use std::collections::BTreeMap;
 

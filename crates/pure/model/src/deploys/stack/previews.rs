@@ -1,6 +1,7 @@
-//! Previews: disposable copies of a stack, one for each branch (ADR 0052).
+//! Previews: disposable copies of a stack, one for each git branch (ADR 0052).
 //!
-//! While the stack `shop` has [`PreviewRules`], every stack `shop--NAME` is a preview of it.
+//! Previews are recognised by their names. If the stack `shop` has [`PreviewRules`], every stack named `shop--NAME` is
+//! a preview of `shop`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -1,6 +1,7 @@
 //! A *tree* is a file or folder of the Compose project that tasks write to, such as `./data`.
 //!
-//! Each tree becomes one volume, whichever parts of it are mounted. Paths in a tree are relative to the volume's root.
+//! A deploy stores each tree in one volume, even if services mount only parts of the tree. Paths in a tree are relative
+//! to the volume's root.
 
 use std::collections::BTreeSet;
 

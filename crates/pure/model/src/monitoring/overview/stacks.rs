@@ -1,5 +1,6 @@
-//! Descriptions of stacks, for the API below `/skep/stacks` and for the overview. Times are in RFC 3339, and a missing
-//! time is an empty string. No type here holds the value of a variable or secret.
+//! The API types that describe stacks, for the routes below `/skep/stacks`, the dashboard and `skep top`.
+//!
+//! Times are in RFC 3339, and a missing time is an empty string. No type here holds the value of a variable or secret.
 
 use serde::{Deserialize, Serialize};
 

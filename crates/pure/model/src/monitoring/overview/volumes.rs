@@ -1,5 +1,5 @@
-//! Descriptions of the volumes whose node the swarm tracks, for `GET /skep/volumes` and the overview. Times are in RFC
-//! 3339, and a missing time is an empty string.
+//! The API types that describe volumes and the nodes that hold them, for `GET /skep/volumes`, the dashboard and
+//! `skep top`. Times are in RFC 3339, and a missing time is an empty string.
 
 use serde::{Deserialize, Serialize};
 

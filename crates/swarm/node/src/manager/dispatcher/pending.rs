@@ -1,5 +1,7 @@
-//! Tracks the leader's open requests to nodes, for task logs or for a connection to the node's engine. The node gets a
-//! request number, opens a new stream, and presents the number there.
+//! Tracks the leader's unanswered requests to nodes, for task logs or for a connection to a node's container engine.
+//!
+//! Each request has a number. The node answers by opening a new stream to the leader, and identifies the request by
+//! that number.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The loop for this host's copy of one replicated volume. It reads the copy's state, reports it, and takes the next
-//! step if it has a current order from the leader.
+//! The loop for this host's copy of one replicated volume. It reads and reports the copy's state, and takes the next
+//! step towards the state that the leader has ordered.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};

@@ -1,9 +1,10 @@
 //! Manages this host's copies of replicated volumes, which DRBD mirrors between two hosts (ADR 0054).
 //! `agent::volumes::replication` decides the steps.
 //!
-//! This file starts one `actor` for each copy. The actor reads the copy's state through `copy`, takes `steps` with the
-//! backoff in `attempts`, and runs any `conversion`. The actors and `support` write the `report`, which the volumes'
-//! keeper sends to the leader.
+//! This file starts one loop (`actor`) for each copy. The loop reads the copy's state (`copy`), changes that state
+//! (`steps`), and backs off after failures (`attempts`). It also converts a volume between a folder and a block device
+//! (`conversion`). `support` checks whether this host can run DRBD. The results are collected in `report`, which the
+//! main volume loop (`keeper`) sends to the leader.
 
 mod actor;
 mod attempts;
