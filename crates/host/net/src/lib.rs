@@ -2,15 +2,19 @@
 //! resolver, and the swarm's overlay networks and routing mesh.
 //!
 //! ```text
-//!            sandbox::setup                                   dataplane::apply(plan)
+//!            Net::setup_sandbox                               Dataplane::apply(plan)
 //!   request ----------------> namespace, eth0, eth1, ...     <---------------------- agent
 //!                  |      \                \
 //!               bridge   publish         dns (127.0.0.11)
 //!                  \________|________________|___________ link (rtnetlink), nft (nf_tables)
 //! ```
 //!
-//! Decides how networks look in this host's kernel. Must not know what runs in a container, what a service is, or how
-//! the *plan* (the wanted state of swarm networking) was computed. Runs no program: no `ip`, `iptables` or `nft`.
+//! A *sandbox* is a container's network namespace with its interfaces. On the left, a request sets up a sandbox with
+//! the modules `bridge`, `publish` and `dns`. On the right, the host's swarm agent applies a *plan*, which is the
+//! wanted state of swarm networking. The modules `link` and `nft` talk to the kernel.
+//!
+//! This crate decides how networks look in this host's kernel. It must not know what runs in a container, what a
+//! service is, or how the plan was computed. It runs no program: no `ip`, `iptables` or `nft`.
 //!
 //! Read first: [`Net`], then `sandbox`, `bridge` and [`dataplane`].
 

@@ -3,8 +3,9 @@
 //!
 //! Released versions of skep read and write these secrets, so the encoding must not change.
 //!
-//! A *record* is a secret named `skep:KIND:NAME` that holds the resource's spec as JSON. The proxy's secrets are named
-//! `skep-proxy-PURPOSE-ID`, and have their purpose and subject in labels.
+//! Most resources are stored as a *record*: one secret named `skep:KIND:NAME` that holds the resource's spec as JSON.
+//! The reverse proxy's certificates, ACME challenges and signing keys are stored as secrets named
+//! `skep-proxy-PURPOSE-ID` instead. The labels of such a secret give its purpose and the resource's name (its subject).
 
 use skep_model::admin::access::{Account, EndedSession, SessionKey, Token};
 use skep_model::admin::settings::Settings;

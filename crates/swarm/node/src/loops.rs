@@ -3,7 +3,7 @@
 //! A loop is a [`LoopSpec`] and a [`LeaderLoop`]. Each step of a loop reads the state, and returns the time at which
 //! the next step is due. The driver starts the loop on election, and drops it when the leadership ends. It also marks
 //! the loop's writes with the Raft term, debounces changes, retries a failed step, and restarts the loop after a panic.
-//! [`LoopStatus`] decides the pauses.
+//! [`LoopStatus`] decides how long the driver waits before such a retry or restart.
 //!
 //! A panic in a loop must never end the daemon. Each new leader would panic on the same state, until no manager was
 //! left.

@@ -7,8 +7,9 @@
 //! chain services-out { type nat hook postrouting; ct status dnat ip saddr <own> ip daddr != <subnet> masquerade }
 //! ```
 //!
-//! A Service's address is also listed as a VIP without backends. So the rules for VIPs record that the container has
-//! used the address, and refuse the ports that the Service does not define.
+//! A Service's address is also listed as a VIP without backends, so that two rules for VIPs apply to it. One rule
+//! refuses connections to the ports that the Service does not define. The other rule records that the container has
+//! used the address. Without that record, each removal of a backend would need a search through all connections.
 //!
 //! The chain `services-out` masquerades connections to backends outside the overlay network, such as a manager, because
 //! those backends cannot reply to an overlay address.

@@ -6,11 +6,13 @@
 //!                                                                                    '--> dead connections forgotten
 //! ```
 //!
-//! In this order, a new object exists before anything refers to it, and an object is removed only when nothing refers
-//! to it any more.
+//! In the diagram, *put* means created or updated. *Remote endpoints* are the addresses of containers on other hosts.
+//! The *balancers* are the load balancing rules in the containers, and the *mesh* is the routing mesh. A connection is
+//! *forgotten* when its conntrack entry is deleted.
 //!
-//! Decides the order in which overlays, balancers and the mesh change. Must not know how a plan came about, nor about
-//! this host's bridge networks.
+//! This module decides the order of these steps. In this order, a new object exists before anything refers to it, and
+//! an object is removed only when nothing refers to it any more. The module must not know how a plan came about, nor
+//! about this host's bridge networks.
 //!
 //! Read first: [`Dataplane`], then `apply`.
 

@@ -6,7 +6,8 @@
 //!   client -> the pod's host:30080 --dnat--> the pod's host:8123
 //! ```
 //!
-//! A host that runs such a pod sends all its own clients to that pod, and keeps their source addresses.
+//! If a client connects to a host that runs such a pod, the connection always goes to that pod. The pod then sees the
+//! client's real address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -15,6 +15,9 @@
 //!     meta l4proto udp th dport @published-udp goto rejected }            # no backend
 //! chain guard { type filter hook prerouting priority -150; iifname ing ct state invalid,new drop }
 //! ```
+//!
+//! `ing` stands for the host's interface on the ingress network. `@endpoints` holds the addresses of the backends. The
+//! chain `ports` repeats its lookup, so that no packet is lost while the map is updated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

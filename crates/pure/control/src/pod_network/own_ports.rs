@@ -1,5 +1,7 @@
-//! Finds the `LoadBalancer` Service that publishes the same port on which its own pods listen, when these pods use the
-//! host's network. The Service and the pods can then share the port.
+//! Lets pods on the host's network share a port with their own `LoadBalancer` Service.
+//!
+//! Given a port on which such pods listen, this module finds the Service that publishes the same port and forwards it
+//! to these pods.
 
 use skep_model::Labels;
 use skep_model::kubernetes::pod_identity::PodIdentity;

@@ -1,4 +1,4 @@
-//! Tests of finding a password or allow-list that leaves part of a site open.
+//! Tests of the check for sites that are open by mistake, because some requests bypass their password or allow-list.
 
 use super::*;
 

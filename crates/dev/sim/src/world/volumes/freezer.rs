@@ -4,8 +4,9 @@
 //! Each freeze has a time limit. The host's container supervisor ends the freeze at that limit, even if the daemon is
 //! dead.
 //!
-//! The containers write right before and after a freeze. So copies of two volumes show the same instant only if their
-//! freezes overlap.
+//! The simulation makes the containers write right before and right after each freeze. If two volumes are frozen one
+//! after the other, a write therefore falls between the two freezes. So copies of two volumes show the same instant
+//! only if their freezes overlap.
 
 use std::time::Duration;
 

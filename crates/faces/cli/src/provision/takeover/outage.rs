@@ -1,7 +1,7 @@
-//! Keeps `skep takeover` running while it has stopped the services to switch between Docker and skep, because nothing
-//! else would start the services again.
+//! Protects `skep takeover` from being interrupted while the services are down.
 //!
-//! During that time, the command survives the closing of its terminal and one Ctrl-C.
+//! The command stops the services to switch between Docker and skep. If the command ended then, nothing would start the
+//! services again. So during that time, the command survives the closing of its terminal and one Ctrl-C.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,9 @@
 //! Sets the resource quotas of stacks, and enforces them on the writes of operators (users who are limited to some
 //! stacks).
 //!
-//! A quota counts the most resources that the stack's service specs allow, such as the upper bound of autoscaling. So a
-//! quota is checked only when a spec is written, and the leader never has to refuse a task.
+//! A quota is compared with the highest use that the stack's service specs allow. For example, an autoscaled service
+//! counts with its maximum number of replicas. That highest use follows from the specs. So a quota is checked only when
+//! a spec is written, and the leader never has to refuse a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,8 +6,12 @@
 //!   a user's command ----/
 //! ```
 //!
-//! A volume takes part in one run at a time, and runs begin in the order in which they were created. The sibling module
-//! `job_orders` tells each host its part of a run.
+//! The module `schedule` or a user's command creates a run, which waits at first. The module `save`, `restore` or
+//! `upkeep` begins the run, and splits it into *parts*. A part is the job that one node does for one volume. `progress`
+//! follows the nodes' reports until the run has ended. `histories` records the results for each volume.
+//!
+//! A volume is in only one run at a time, and runs begin in the order in which they were created. The sibling module
+//! `job_orders` tells each host its parts of a run.
 
 mod follow;
 mod histories;
