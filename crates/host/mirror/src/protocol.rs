@@ -1,14 +1,17 @@
 //! The messages between the source (sender) and the target (receiver) of a folder copy, and their limits.
 //!
 //! The target sends a request and the source answers with a series of replies. Only one side writes at a time, so a
-//! blocking stream cannot deadlock. A batch of entries costs at most three round trips.
+//! blocking stream cannot deadlock.
+//!
+//! The folder is copied in passes, called *rounds*. A round starts with `Begin`, and the source then lists the folder's
+//! entries in batches. Each batch costs at most three requests: `List`, `Hash` and `Read`.
 //!
 //! | request | replies |
 //! |---|---|
 //! | `Begin` | `Accepted` or `Refused` |
 //! | `List` | a batch of `Folder`, `Entry` and `FolderEnd`, then `BatchEnd` |
 //! | `Hash` | for each file: a `Digest` for each block that holds data, then `FileEnd`; or only `FileGone` |
-//! | `Read` | the same, with `Data` in place of `Digest`; then `Accepted` or `Refused`, if it ends the round |
+//! | `Read` | as for `Hash`, but `Data` replaces `Digest`; a round's last `Read` also gets `Accepted` or `Refused` |
 //!
 //! `Failed` can replace any reply, and ends the connection. Parts of a file for which no block is sent are holes.
 

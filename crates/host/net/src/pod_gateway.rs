@@ -8,6 +8,10 @@
 //! chain leaving  { type filter hook output; ip daddr @local accept; oifname pod-<tag> ct state invalid,new drop }
 //! ```
 //!
+//! `br0` is the bridge of the pods' overlay network, and `pod-<tag>` is the host's link to that bridge. The tag is four
+//! hex digits that tell this daemon's links from another daemon's. The set `local` has the addresses of the pods on
+//! this host.
+//!
 //! The chain `arriving` drops new connections from pods to the host's source address, so only replies reach that
 //! address. The chain `leaving` lets the host connect only to its own pods, and is left out while a pod runs on the
 //! host's network. Forwarded packets pass the [rules of a bridge](crate::bridge::rules).

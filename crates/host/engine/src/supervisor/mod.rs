@@ -1,8 +1,10 @@
 //! Supervisor: the process that is the parent of all containers on this host, and the daemon's connection to it.
 //!
-//! `skep supervisor` is single-threaded: libcontainer clones without telling libc, which deadlocks a threaded program
-//! (youki 3027). It knows processes, pipes and exit codes, but no images, networks or policies. It outlives the daemon,
-//! and keeps stdio pipes and exit codes until a daemon takes them.
+//! The supervisor runs as `skep supervisor`. It has only one thread, because the runtime library libcontainer calls
+//! clone(2) without telling libc, which can deadlock a program with several threads (youki issue 3027).
+//!
+//! The supervisor knows processes, pipes and exit codes, but no images, networks or policies. It outlives the daemon,
+//! and keeps the containers' stdio pipes and exit codes until a daemon takes them.
 //!
 //! Read first: [`protocol`], then `server` (the loop), `helper` (one libcontainer call), `executor` (the last step
 //! before the command runs), `client` (the daemon's side).

@@ -8,8 +8,12 @@
 //!                          numgen inc mod 2 0 update @sticky-… { ip saddr } dnat to 10.0.0.7:80; … }
 //! ```
 //!
-//! These rules come before the [ordinary balancing rules](super::rings). If a client finds no room in a set, those
-//! rules choose its backend by a hash.
+//! In this example, the backend 10.0.0.7:80 serves TCP port 30080, and a client may be idle for 60 seconds. Each
+//! backend has a set of its clients' addresses. The last chain sends a known client to the backend whose set has the
+//! client. New clients are sent to the backends in turn, and are added to their backend's set.
+//!
+//! These rules come before the [ordinary balancing rules](super::rings). If a set is too full for a new client, the
+//! ordinary rules choose the client's backend by a hash.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

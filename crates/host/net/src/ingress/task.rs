@@ -1,9 +1,15 @@
 //! Routes a task's replies back through the host that has forwarded the connection in the routing mesh. The rules are
 //! inside the task's namespace.
 //!
+//! In the rules below, `eth1` is the task's interface on the ingress network. A host's *leg* is the host's own
+//! interface on that network. Each host has an *index* in the mesh, and a mark. The mark has the index in its lower
+//! half, and one more `bit` that is set in all marks of the mesh. The map `mesh-nodes` turns the MAC of a host's leg
+//! into the host's mark, and `mesh-macs` does the reverse. `<subnet>` is the ingress network's subnet, and `<default
+//! address>` is the task's address on the interface of its default route.
+//!
 //! ```text
 //! table ip: chain mesh-zone { iifname eth1 meta mark set ether saddr map @mesh-nodes
-//!                             ct original zone set <its lower half> }
+//!                             ct original zone set <the mark's lower half> }
 //!           chain mesh-in  { iifname eth1 ct state new ct mark set ether saddr map @mesh-nodes }
 //!           chain mesh-out { type route hook output; ct direction reply ct mark & bit != 0 meta mark set ct mark }
 //!           chain mesh-udp { ct mark & bit != 0 meta l4proto udp ip saddr != <subnet> dnat to <default address> }

@@ -12,13 +12,16 @@
 //!     meta l4proto udp th dport 4789 @th,96,24 { 0x1001, 0x1002 } ip saddr 10.91.0.1 notrack }
 //! ```
 //!
+//! In this example, 10.91.0.1 is this host's address. `@th,96,24` is the frame's VXLAN network identifier (VNI), and
+//! 0x1001 and 0x1002 are the VNIs of our overlays.
+//!
 //! The rules hold for all addresses of this host, since VXLAN listens on all of them. Frames that this host only
 //! forwards to another host are left alone.
 //!
-//! Each connection inside an overlay gets its own UDP source port in the outer VXLAN packets. Tracking these packets
-//! would cost time, and entries in the host's connection table, which can fill up. A firewall rule that accepts all
-//! packets to the VXLAN port accepts the untracked packets too. A rule that accepts only new *connections* does not: it
-//! needs `ct state new,untracked`.
+//! Each connection inside an overlay gets its own UDP source port in the VXLAN frames. Tracking these frames would cost
+//! time. It would also take entries in the host's connection table, which can fill up. A firewall rule that accepts
+//! everything sent to the VXLAN port accepts the untracked frames too. A rule that accepts only new *connections* does
+//! not: it needs `ct state new,untracked`.
 //!
 //! VXLAN itself accepts a frame from any sender. Other networks (VNIs) on the port belong to other programs and are
 //! left alone. Encrypted overlays need no such rules: they do not use VXLAN, and their keys authenticate the sender.

@@ -12,8 +12,9 @@
 //!
 //! An encrypted overlay has a TAP interface instead of the VXLAN link, and never both; see `tunnel`.
 //!
-//! Decides how one overlay looks in the kernel. Must not know about services or published ports: [`crate::balance`]
-//! makes the balancing rules, [`crate::ingress`] the mesh, and [`crate::dataplane`] drives all three.
+//! This module decides how one overlay looks in the kernel. It must not know about services or published ports.
+//! [`crate::balance`] makes the load-balancing rules, and [`crate::ingress`] makes the routing mesh.
+//! [`crate::dataplane`] drives this module and those two.
 
 mod endpoint;
 pub(crate) mod members;

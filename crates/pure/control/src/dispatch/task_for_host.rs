@@ -2,7 +2,7 @@
 //!
 //! Every task gets the image for the host's CPU architecture. A task of `skep deploy` may also get:
 //!
-//! - the host name that its service had before, because stored data can depend on that name;
+//! - the host name that the first container of the same replica had, because stored data can depend on that name;
 //! - a label that lists the services it depends on;
 //! - a label with a script that updates the passwords in its database;
 //! - a low CPU and out-of-memory priority, if its stack is a preview (a temporary copy of another stack).

@@ -1,10 +1,14 @@
 //! Keeps a deploy or a service update from failing while one of its volumes is converted to a replicated volume.
 //!
-//! A conversion copies the volume's data, and must stop the volume's tasks once.
+//! A conversion copies the volume's data, and must stop the volume's tasks once. Either step could make a deploy or an
+//! update fail.
 //!
-//! The time that a new task waits for the copying does not count against the update's deadline, up to a day. The
-//! conversion does not stop the tasks until the deploy or update has ended. The exception is when one of the tasks has
-//! no node yet, because that task may be waiting for the conversion.
+//! A new task may have to wait for the copying. Up to a day of this waiting does not count against the update's
+//! deadline.
+//!
+//! The deploy's migrations and checks need running tasks. So the conversion stops the tasks only after the deploy or
+//! update has ended. But the conversion does not wait if one of the tasks has no node yet, because that task may itself
+//! be waiting for the conversion.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Actions for the randomized data-loss test: a simulated user runs Docker Compose in the project's folder. This
-//! happens before the first deploy, on a laptop, or beside the deployed stack.
+//! Actions for the randomized data-loss test: a simulated user runs Docker Compose in the project's folder.
+//!
+//! The user runs Compose either on a laptop or on a node of the swarm, and does so before or after the stack's first
+//! deploy.
 
 use super::home_or_other;
 use crate::owner::judge::{GIVEN_UP, Rule, Verdict};
