@@ -1,8 +1,8 @@
 //! Gives the library `rustic_core` access to the files of a backup repository, in a folder, an S3 bucket or on an SFTP
 //! server.
 //!
-//! Every write to the repository goes through this module. So this module stops a backup job that has failed or has
-//! lost its lock on the repository.
+//! This module refuses to change the repository once the backup job has failed, or has lost its lock on the repository.
+//! The check is here because every write to the repository goes through this module.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -8,7 +8,8 @@
 //!
 //! A *step* is the record of one Raft entry: the snapshots of the state (Views) before and after the entry, and the
 //! store's events. Recording a step only copies a few pointers. The changes to one kind of object are computed from the
-//! step when they are first needed.
+//! step when they are first needed. The module `reach` lists the objects that the step may have changed, and each of
+//! those objects is then compared in the two snapshots.
 
 mod log;
 mod reach;

@@ -1,5 +1,6 @@
-//! Checks in advance that `skep adopt` will be able to copy dockerd's containers into skep. While dockerd still runs,
-//! it verifies that each container's files and image are in dockerd's storage.
+//! Checks in advance that `skep adopt` will be able to copy dockerd's containers into skep.
+//!
+//! The check is made while dockerd still runs. Each container's files and image must be in dockerd's storage.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

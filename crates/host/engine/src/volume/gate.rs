@@ -1,9 +1,11 @@
-//! A lock that prevents a volume's writers from changing while they are frozen, for example for a backup. Operations
-//! that would change the writers, such as a container's start, must wait.
+//! The *gate*, a lock that keeps the set of containers that write to a volume fixed while those containers are frozen,
+//! for example for a backup.
 //!
-//! An operation holds a [`Pass`], and a freeze holds a [`Closure`]. A closure waits until the passes for its volumes
-//! are dropped, and no new passes are given while it exists. So the set of writers does not change during a freeze. The
-//! holder of a pass must not wait for another pass, or for a container's operation lock.
+//! An operation that would change this set, such as a container's start, must hold a [`Pass`] for the volume. A freeze
+//! closes the gate, and holds a [`Closure`] for as long as the gate is closed. The freeze waits until all passes for
+//! its volumes are dropped, and new operations must wait until the gate opens again.
+//!
+//! The holder of a pass must not wait for another pass, or for a container's operation lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 

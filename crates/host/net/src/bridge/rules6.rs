@@ -1,14 +1,17 @@
-//! Firewall of bridge networks for IPv6, in a table of its own.
+//! The IPv6 firewall of bridge networks. It is a separate nftables table with three chains:
 //!
 //! ```text
-//! dstnat   to an address of the host: port, or address . port -> container . port (TCP)
-//! forward  replies; otherwise into a bridge only published ports, and nothing in or out of an internal one
-//! srcnat   masquerade: out of a bridge, and back into it by a published port
+//! prerouting   redirects a TCP connection from a published port of the host to the container's address and port
+//! forward      accepts replies, and connections to published ports; drops all other traffic into a bridge;
+//!              an internal network allows no connection in or out
+//! postrouting  masquerades traffic that leaves a bridge, or that returns to the same bridge through a published port
 //! ```
 //!
-//! These rules leave three cases to the userland proxy (see [`crate::publish`]): connections from the host itself, UDP
-//! datagrams, and ports of containers without IPv6. The kernel cannot translate the address `::1`, and the conntrack
-//! entry of a UDP flow would outlive its container.
+//! These rules leave three cases to the userland proxy (see [`crate::publish`]):
+//!
+//! - Connections from the host itself, because the kernel cannot translate the address `::1`.
+//! - UDP datagrams, because the conntrack entry of a UDP flow would outlive its container.
+//! - Ports of containers that have no IPv6 address.
 
 use std::net::IpAddr;
 

@@ -2,8 +2,8 @@
 //!
 //! Rules are run as the kernel runs them, on a packet of which only some parts are known. A rule that tests an unknown
 //! part may or may not match. A packet is reported as dropped only if that is certain: the dropping rule must surely
-//! match, and every earlier accepting rule must surely not match. Rules that match only some packets are assumed to be
-//! intentional.
+//! match, and every earlier accepting rule must surely not match. A dropping rule that only may match is not reported.
+//! Such a rule drops just some of the packets, and this module assumes that the administrator wants that.
 
 use std::net::Ipv4Addr;
 

@@ -12,6 +12,10 @@
 //!   250.0.0.21 -> 10.0.1.9     <-ing-<tag>-   10.0.0.21 -> 10.0.1.9    the answer
 //! ```
 //!
+//! Each row shows a packet's source and destination on both sides of that interface. The interface is a veth pair, and
+//! the arrow names the end that rewrites the packet. `ing-<tag>` is the end in the host's namespace, and `ep-host` is
+//! the end in the ingress network.
+//!
 //! An ICMP error quotes the packet that caused it; the quoted addresses are rewritten, too. All this keeps no state.
 //!
 //! This module computes the aliases and the rewriting rules. It must not know what the endpoints belong to.

@@ -4,8 +4,10 @@
 //!  observe -> accepted -> preparing(pull, create) -> ready -> starting -> running -> complete | failed
 //!                 \____________ rejected                 \________ failed
 //!  ready -> starting: when the leader wants it, and the task need not wait for another task on this host
-//!  desired shutdown: wait until no host sends it new connections, stop, kill after the grace period -> shutdown
-//!  withdrawn: the same, then remove -> forget
+//!  the leader wants the task shut down:
+//!      wait until no host sends it new connections, stop it, kill it after the grace period -> shutdown
+//!  the task is no longer assigned to this host:
+//!      stop it without that wait, kill it after the grace period, remove its container -> forget the task
 //! ```
 //!
 //! The machine decides one step at a time, and returns effects such as pulling an image. The caller carries out the

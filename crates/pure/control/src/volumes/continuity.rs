@@ -1,7 +1,10 @@
-//! Remembers two things besides files that a service's data depends on: the container's host name, and the passwords
-//! stored in a database (ADR 0058).
+//! Keeps a service's data usable when its tasks are replaced, by tracking the container's host name and a database's
+//! passwords (ADR 0058). This applies only to services of `skep deploy`.
 //!
-//! The service's next tasks get these values. This applies only to services of `skep deploy`.
+//! Some programs name their files after the host name. So a new task gets the host name of its replica's first task.
+//!
+//! A database stores its passwords in its data. This module remembers a digest of each password. If a deploy changes a
+//! password, the next tasks get a start script that sets the new password in the database.
 
 use std::sync::Arc;
 

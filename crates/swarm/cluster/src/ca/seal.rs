@@ -1,8 +1,10 @@
 //! Authenticated encryption (sealing) with a secret.
 //!
-//! The cipher is AES-256-GCM. HKDF-SHA256 derives its key from the secret, a salt, and a text that names the data's
-//! purpose. So no nonce is used twice with one key, and data that was encrypted for one purpose cannot be decrypted for
-//! another.
+//! The cipher is AES-256-GCM. HKDF-SHA256 derives the key from the secret, a random salt, and a text that names the
+//! data's purpose. So data that was encrypted for one purpose cannot be decrypted for another.
+//!
+//! Each sealed object has a new salt, and with it a key of its own. An object is sealed in numbered parts, and a part's
+//! nonce is made from the part's number. So no nonce is used twice with one key.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};

@@ -7,6 +7,13 @@
 //!    |                        +--> plane: agent::dataplane --plan--> executor (net)
 //!    +-------- reports <------+
 //! ```
+//!
+//! The loop `session` receives *assignments* from the leader, such as the tasks that this node should run. The loop
+//! `worker` runs those tasks, and `session` reports their states to the leader. The loop `plane` configures the
+//! networks.
+//!
+//! The crate `agent` makes the decisions. It gives `worker` *effects*, such as starting a container, and gives `plane`
+//! a *plan* of the host's networks. The [`Executor`] carries both out with the crates `engine` and `net`.
 
 mod act;
 mod engine_executor;

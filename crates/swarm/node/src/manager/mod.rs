@@ -6,6 +6,11 @@
 //!   +--> consensus --> events --> leader: control::tick --> propose
 //!   +--> leader.dispatcher --> assignments to every session
 //! ```
+//!
+//! The module `rpc` serves the calls of other hosts. Each write that Raft commits produces events. The leader reacts to
+//! the events by calling `control::tick`, which decides the next changes, and proposes those changes to Raft. Every
+//! node keeps a *session* with the leader. Over that session, the leader's dispatcher sends the node its *assignments*,
+//! such as the tasks that the node should run.
 
 mod access;
 mod attach;

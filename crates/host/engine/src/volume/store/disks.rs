@@ -1,7 +1,7 @@
 //! Remembers which disk holds each host folder that a task bind-mounts.
 //!
-//! After a reboot that disk may not be mounted, and a database would then start with an empty folder. The methods
-//! block.
+//! After a reboot that disk may not be mounted, and a database would then start with an empty folder. The engine uses
+//! this module to detect the missing disk, and refuses to start the task. The methods do blocking I/O.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
