@@ -2,10 +2,12 @@
 //! come up. This crate must not know of other hosts, or decide when it is this host's turn.
 //!
 //! ```text
-//!   old daemon   stage: receive, unpack, check --> install: start the guard
-//!   guard        replace the program --> restart the daemon --> wait --> keep the old program, or put it back
-//!   new daemon   confirm
+//!   old daemon   receive, unpack and check the new binary (`stage`) --> start the guard (`install`)
+//!   guard        replace the binary --> restart the daemon --> wait --> keep the new binary, or put the old one back
+//!   new daemon   tell the guard that it has come up (`confirm`)
 //! ```
+//!
+//! The *guard* is a separate process that runs the old binary and outlives the daemon's restart.
 //!
 //! Read first: [`Installer`], then [`guard`].
 

@@ -4,9 +4,12 @@
 //! ```text
 //! chain deny  { type filter hook output priority 0; ip daddr @denied ct direction original goto rejected }
 //! chain admit { type filter hook input priority 0; iifname eth0 ct direction original goto admit-eth0 }
-//! chain admit-eth0 { ip saddr @admitted-eth0 accept; ip saddr != 10.0.0.0/24 accept;    # this is for the mesh
-//!                    reject }
+//! chain admit-eth0 { ip saddr @admitted-eth0 accept; ip saddr != 10.0.0.0/24 accept; reject }
 //! ```
+//!
+//! The set `denied` has the tasks that the container must not connect to, and the chain `rejected` refuses such
+//! connections. The set `admitted-eth0` has the clients that may connect through `eth0`. The rule with `!=` accepts
+//! clients outside the overlay's subnet, which arrive through the routing mesh.
 //!
 //! Both the client's and the server's host check each connection. So a single host that is compromised, or has outdated
 //! rules, cannot let a forbidden connection through. Replies always pass, so a task that accepts no connections can

@@ -2,8 +2,11 @@
 //! caller may make the write and turns it into a batch of changes (ADR 0025).
 //!
 //! The crate does no I/O, so that all rules can be tested without a daemon. It must not know HTTP types, passwords, or
-//! how a batch is committed. In the diagram, the `View` is a snapshot of the state and the `Intent` is the requested
-//! write.
+//! how a batch is committed.
+//!
+//! In the diagram, the `View` is a snapshot of the state and the `Intent` is the requested write. The `Facts` are
+//! inputs from outside the state, such as the time and random bytes. An admitted write has the batch, the lines for the
+//! audit log, and the reply to the caller.
 //!
 //! ```text
 //!   View, Caller, Intent, Facts --admit--> Admitted { batch, audit, reply }

@@ -2,12 +2,14 @@
 //! are big-endian.
 //!
 //! ```text
-//!   0        flags
-//!   1..9     number of the ping
-//!   9..11    the relay that a ping passes
-//!   11       number of addresses
-//!   12..     addresses with their ports, 6 bytes each; then any padding
+//!   byte 0   flags
+//!   1..9     id of the ping, which the answer repeats
+//!   9..11    id of the host that relays the ping, or 0 if no host does
+//!   11       how many addresses follow
+//!   12..     IPv4 addresses with their ports, 6 bytes each; then any padding
 //! ```
+//!
+//! A ping lists the sender's public addresses. The answer to a direct ping has the address that the ping came from.
 
 use std::net::SocketAddrV4;
 

@@ -5,10 +5,12 @@
 //!   client:   files --collect--> Bundle        manager:   Bundle --translate--> StackRequest
 //! ```
 //!
-//! A `Bundle` holds the project's files, variables and options. The client and the manager both run the translation. So
-//! the client reports errors at once, and the manager need not trust the client. Of the swarm's state, this crate knows
-//! only the stack's earlier revisions and the names of volumes. It reads files and variables only through
-//! [`skep_compose::Files`].
+//! A `Bundle` holds the project's files, variables and options. A `StackRequest` is the stack that the deploy asks for.
+//! The client translates the project while it collects the bundle, so that it can report errors at once. The manager
+//! translates the bundle again, so that it need not trust the client.
+//!
+//! Of the swarm's state, this crate knows only the stack's earlier revisions and the names of volumes. It reads files
+//! and variables only through [`skep_compose::Files`].
 //!
 //! Read first: `stack.rs` has the order of the steps, `bundle.rs` the input, and `keys.rs` the keys that are refused.
 //! docs/reference/compose.md has the meaning of every key.

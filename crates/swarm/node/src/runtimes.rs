@@ -1,8 +1,8 @@
 //! The daemon's async runtimes.
 //!
 //! Heartbeats, consensus and gossip have their own runtime, which keeps heartbeats on time while the API is busy. That
-//! runtime has one thread. A runtime with several wakes a second thread for most events, which doubles the cost of an
-//! idle host.
+//! runtime has one thread. With several threads, most events would wake a second thread, which would double the cost of
+//! an idle host.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 

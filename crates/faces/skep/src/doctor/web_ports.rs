@@ -1,4 +1,4 @@
-//! Checks for `skep doctor` whether the host's firewall blocks the HTTP and HTTPS ports of skep's reverse proxy.
+//! A check of `skep doctor`: warns if the host's firewall blocks the HTTP and HTTPS ports of skep's reverse proxy.
 
 use skep_net::Inbound;
 

@@ -2,8 +2,11 @@
 //!
 //! When a request creates a container, or changes its name, its settings or whether it should run, the container's
 //! record is synced before the response. Changes without a request, such as an exit or the result of a health check,
-//! are not synced. Swarm tasks and `--rm` containers are never synced, because they do not outlive a reboot. A
-//! Kubernetes pod does outlive a reboot, and is replaced if the power fails before its records have reached the disk.
+//! are not synced.
+//!
+//! Swarm tasks and `--rm` containers are never synced, because they do not outlive a reboot. The containers of a
+//! Kubernetes pod are not synced either, although a pod does outlive a reboot. If the power fails before the pod's
+//! records have reached the disk, the pod is replaced.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,10 +1,13 @@
 //! Resolves the target path of each mount in a container, and decides which mounts must be made after the container has
 //! switched to its own root file system.
 //!
-//! libcontainer, the runtime library, fills the container's `/dev` before that switch, using paths on the host. So a
-//! symbolic link must not redirect a mount onto `/`, `/dev` or `/proc`. This module resolves the links in the image.
-//! Links inside a volume can change at any time, so a mount whose target is inside a volume is first made in the folder
-//! [`STAGE`]. After the switch, when no path can lead out of the container, the mount is moved to its target.
+//! libcontainer, the runtime library, fills the container's `/dev` before that switch, while paths can still lead to
+//! the host's files. If a symbolic link redirected a mount onto `/`, `/dev` or `/proc`, libcontainer could follow paths
+//! out of the container. To prevent this, this module resolves the links in the image itself, and checks each target.
+//!
+//! Links inside a volume can change at any time, so they cannot be checked in advance. A mount whose target is inside a
+//! volume is therefore first made in the folder [`STAGE`]. After the switch, when no path can lead out of the
+//! container, the mount is moved to its target. A mount onto `/dev` waits in the same way.
 
 use std::path::{Path, PathBuf};
 

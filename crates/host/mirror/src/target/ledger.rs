@@ -1,8 +1,10 @@
-//! The record that the receiving side of a copy keeps between rounds: which inodes it has written, and which version of
-//! a source file each of them holds.
+//! The ledger: a table in which the receiver of a folder copy notes each inode that it has written, and which version
+//! of a source file that inode holds.
 //!
-//! The key is the target's inode, not the path. So an entry stays true whatever happens to names and hard links, and
-//! has the same small size for every file.
+//! The ledger is kept from one pass over the folder to the next, so that unchanged files need not be read again.
+//!
+//! The key is the inode's number on the receiving host, not the path. So an entry stays true whatever happens to names
+//! and hard links, and has the same small size for every file.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Search for causes outside nftables that keep the kernel from forwarding packets: its settings, and legacy iptables.
+//! Checks two things outside nftables that can stop the kernel from forwarding packets: the sysctl
+//! `net.ipv4.ip_forward`, and legacy iptables.
 
 use std::path::Path;
 

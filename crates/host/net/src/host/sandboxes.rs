@@ -2,9 +2,13 @@
 //! after a restart of the daemon.
 //!
 //! ```text
-//! setup:     addresses -> namespace -> bridge endpoints -> overlays -> way out -> ports -> resolver -> record
-//! teardown:  ports, resolver -> overlays -> links -> namespace -> record
+//! setup:     namespace -> addresses and interfaces -> default route -> published ports -> DNS resolver -> record
+//! teardown:  DNS resolver -> overlay networks -> published ports -> namespace -> record -> remaining interfaces
 //! ```
+//!
+//! The *record* is a file that describes the sandbox. If a container needs outside access but has only overlay
+//! networks, its default route goes through an extra interface on `docker_gwbridge`. The code calls that interface the
+//! *way out*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock};

@@ -1,5 +1,7 @@
-//! Tests of pods whose extra containers, such as sidecars, are defined by template services. Roles and quotas must
-//! apply to every container of a pod.
+//! Tests of pods with extra containers, such as sidecars. Such a container can be copied from the spec of another
+//! service, called its *template*.
+//!
+//! Roles and quotas must apply to every container of a pod.
 
 use skep_model::admin::quota::Quota;
 use skep_model::services::lifecycle::{ContainerRole, Hook};

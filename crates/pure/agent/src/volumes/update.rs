@@ -6,9 +6,14 @@
 //!    \______________________________ any failure ______________________________________> Undo --> Rest
 //! ```
 //!
-//! The caller takes a step, and passes the next event to the state machine, which returns the next step. The host with
-//! the original volumes (the *home*) sends its answers separately from the copied data. So an answer and the end of a
-//! round of copying can arrive in either order.
+//! `Prepare` creates missing standbys, and `AwaitTurn` waits until this host has room for another update. `Connect`
+//! connects to the host with the original volumes (the *home*), unless the last update's connections are still open.
+//! `Copy(Live)` is one pass (round) over the files while they are in use. `Freeze` has the home freeze the containers
+//! that write to the volumes, for the last round. `Rest` reports the outcome and waits for the next update.
+//!
+//! The caller carries out a step and passes the resulting event to the state machine, which returns the next step. The
+//! home sends its answers separately from the copied data. So an answer and the end of a round can arrive in either
+//! order.
 
 #[cfg(test)]
 mod tests;

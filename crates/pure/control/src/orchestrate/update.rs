@@ -1,7 +1,8 @@
 //! Rolling updates: replaces the tasks that have an old spec, a few slots at a time.
 //!
-//! All progress is in the store: `Task::spec_version` shows which slots are done, each task's status shows since when,
-//! and `Service::update_status` has the update's state. A new leader therefore continues an update without a break.
+//! All progress is in the store. `Task::spec_version` shows which slots have been updated, and the time in a task's
+//! status shows when its slot was updated. `Service::update_status` has the state of the whole update. A new leader
+//! therefore continues an update without a break.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,15 @@
-//! Pulls a deploy's images onto the nodes before any service changes. It also keeps two copies of each image that is
-//! in no registry (ADR 0033).
+//! Pulls a deploy's images onto the nodes before any service changes. This module also keeps two copies of each image
+//! that is in no registry (ADR 0033).
 //!
 //! ```text
-//!   revisions, reports --ImageOrders--> assignments --> each host fetches --HostImages--> the log --> readiness
+//!   leader --ImageOrders--> hosts fetch the images --HostImages--> replicated state --readiness--> deploy goes on
 //! ```
 //!
-//! `needs` finds the nodes that must fetch an image, and [`holdings`] those that have it.
+//! `ImageOrders` tells each host which images to fetch. The leader computes these orders from the stored deploys
+//! (revisions) and the hosts' reports, and sends them with the hosts' assignments. Each host reports its images as
+//! `HostImages`. From these reports, `readiness` decides whether the deploy goes on, waits or fails.
+//!
+//! `needs` finds the nodes that must fetch an image, and [`holdings`] finds the nodes that have the image.
 
 mod holdings;
 mod needs;

@@ -7,10 +7,15 @@
 //!      +------------+--> TakingBack --> TakenBack | NotRestored
 //! ```
 //!
-//! A *revision* is the stored content of one deploy. A service's spec is written when it differs from the revision's,
-//! and never otherwise. So a new leader repeats nothing, and no migration runs twice. `apply` and `rollback` decide the
-//! order, `health` judges the tasks, and `write` changes a service. `data` has the backup or the restore that may come
-//! between `Fetching` and `Applying`.
+//! A *revision* is the stored content of one deploy. In `Fetching` the nodes pull the images, and in `Applying` the
+//! services change. `TakingBack` is the rollback. It ends as `TakenBack` if the services are as before, and as
+//! `NotRestored` if they are not.
+//!
+//! The leader writes a service's spec only if it differs from the spec in the revision. So a new leader does not repeat
+//! the writes of the previous leader, and no migration job runs twice.
+//!
+//! The modules `apply` and `rollback` decide the order of the services, `health` judges the tasks, and `write` changes
+//! a service. `data` has the backup or the restore that may come between `Fetching` and `Applying`.
 
 mod apply;
 mod conversion;

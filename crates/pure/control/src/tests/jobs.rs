@@ -1,4 +1,5 @@
-//! Tests of jobs: each slot or node is completed once per run, and never again without a request.
+//! Tests of swarm jobs. In one run of a job, each slot completes only once; in a global job, each node does. A job runs
+//! again only when it is updated.
 
 use skep_model::services::service::UpdateConfig;
 use skep_model::services::task::{RestartCondition, RestartPolicy};

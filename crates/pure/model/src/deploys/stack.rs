@@ -4,8 +4,10 @@
 //!   Compose files --load, translate--> StackRequest --admit--> Revision --the leader's Rollout--> Outcome
 //! ```
 //!
-//! A deploy adds a [`Revision`] and marks it as the wanted revision. The leader then updates the revision's services in
-//! the order of their dependencies, and rolls the services back if one of them fails.
+//! A deploy translates the Compose files into a `StackRequest`. A manager checks (admits) the request, stores it as a
+//! [`Revision`], and marks that revision as the wanted one. The leader then updates the revision's services in the
+//! order of their dependencies, and rolls the services back if one of them fails. A `Rollout` records the progress of
+//! this work, and an `Outcome` records how it ended.
 
 pub mod chores;
 pub mod forge;

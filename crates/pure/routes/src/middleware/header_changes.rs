@@ -1,4 +1,5 @@
-//! The header filters of the Gateway API. Unlike the middleware `headers`, they can add a value to those that exist.
+//! The header filters of the Gateway API. Unlike Traefik's middleware `headers`, these filters can add a value to a
+//! header and keep the header's existing values.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use skep_model::Labels;

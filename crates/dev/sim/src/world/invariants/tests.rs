@@ -2,39 +2,41 @@
 //!
 //! Bugs were also put into the real code on purpose, one at a time. The list names the invariant, the bug, and the
 //! seeds that found the bug. Unless noted, the first 60 seeds were tried. `--model` marks runs with the simplified
-//! replicated log.
+//! replicated log. A volume's *home* is the node that has its data.
 //!
 //! - acknowledged: a refused proposal is answered as if it had been applied (37 seeds, the first is 3);
 //! - one_leader: a vote is not written to disk (seed 39);
 //! - prefixes: a snapshot lacks the restart counts (9 seeds, the first is 1); an append is reported as durable too
 //!   early (seed 1). If an append is never flushed, managers do not start again (38 seeds);
 //! - addresses: a task's address is released when the task is told to stop, and the lowest free address is assigned
-//!   (`--model`, 25 seeds, the first is 4). With addresses assigned in turn, as in the real code, 460 seeds had no
-//!   reuse that early;
-//! - ports: `ports_free` of the store always agrees (`--model`, seeds 24 and 48);
+//!   (`--model`, 25 seeds, the first is 4). With addresses assigned in turn, as in the real code, none of 460 seeds
+//!   reused an address that early;
+//! - ports: the store's check `ports_free` accepts every port (`--model`, seeds 24 and 48);
 //! - status_up: a report is accepted whatever the task's state (`--model`, seed 7); an agent reports completed tasks as
 //!   shut down after a restart, and is believed (`--model`, 5 seeds, the first is 5; this was a real fault);
-//! - restarts: a slot's count starts anew each time (`--model`, 28 seeds, the first is 4);
+//! - restarts: a slot's count of restarts is reset each time (`--model`, 28 seeds, the first is 4);
 //! - replicas: an agent does not stop the container of a task that should shut down (`--model`, 32 seeds, the first is
 //!   0); a task that was shut down or is complete keeps its address (`--model`, 5 seeds, the first is 17);
 //! - orphans: a task that was never assigned stays when its service is removed (`--model`, seed 30; this was a real
 //!   fault);
-//! - jobs: a task that was lost with its node is replaced although another one of its slot was complete (`--model`,
+//! - jobs: a task that was lost with its node is replaced although another task of its slot was complete (`--model`,
 //!   seed 73 of 120; this was a real fault);
 //! - members: no manager is demoted (`--model`, 5 seeds, the first is 2);
-//! - once: not found by seeds. If a repeated request is applied again, 500 seeds (`--model`) have no object that is
-//!   removed between the two. The test below and those of `store/src/requests.rs` show it;
+//! - once: a repeated request is applied again. None of 500 seeds (`--model`) found this bug, because none removes an
+//!   object between the request and its repetition. The test below and those of `store/src/requests.rs` find the bug;
 //! - twice: the slot of a task is free as soon as its node is marked as down (`--model`, seeds 45 and 58);
 //! - one_writer: every task of a node that is down is replaced at once, and hosts start what they are told (`--model`,
 //!   10 seeds of 100, the first is 12; this was a real fault);
 //! - places: a daemon detaches a container that is being started (`--model`, seed 89 of 160; the first is 3). Not
-//!   found: a manager writes an attachment although another one leads by then; 160 seeds have no such moment;
+//!   found: a manager writes an attachment although another manager has become the leader; this happens in none of 160
+//!   seeds;
 //! - newest_data (`--model --from 1000`): a daemon starts tasks from the assignments on its disk (seed 1033; this was a
-//!   real fault); a host does not check the marker (1006); a volume whose home is down gets a new one (6 seeds of
-//!   24, the first is 1001); the home is switched before the last round, and the source is not kept (12 seeds of 24);
-//! - homes: the tasks are not stopped for the last round (1000). Seeds found three real faults: a move that began
-//!   and was cancelled without end, a service without tasks that tied two groups of volumes together, and a start-first
-//!   update that left its old task on a draining home;
+//!   real fault); a host does not check the volume's marker file (1006); a volume whose home is down gets a new home (6
+//!   seeds of 24, the first is 1001); a move switches the home before the last round of copying, and does not keep the
+//!   old copy (12 seeds of 24);
+//! - homes: the tasks are not stopped for a move's last round of copying (1000). Seeds found three real faults: a move
+//!   that was started and cancelled in an endless loop, a service without tasks that tied two groups of volumes
+//!   together, and a start-first update that left its old task on a draining home;
 //! - quiet: a plan keeps changes that have no effect (`--model`, 40 seeds, the first is 1).
 
 use std::collections::BTreeMap;

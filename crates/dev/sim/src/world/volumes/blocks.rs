@@ -4,8 +4,8 @@
 //! `disk::drbd` models the kernel module. `steps` takes the steps that `skep_agent` decides, and `conversions` copies
 //! files when a volume becomes replicated or stops being replicated.
 //!
-//! A host *offers* a copy to its containers by listing the copy as an ordinary volume. That volume shows the writes
-//! that the copy has.
+//! Containers can mount a DRBD copy once its host *offers* the copy. To offer a copy, the simulated host adds an
+//! ordinary volume that has the copy's data.
 
 mod conversions;
 

@@ -1,4 +1,5 @@
-//! Tests of canary releases: when a new template passes its trial, and when it is rolled back.
+//! Tests of canary releases, which try a new spec on some of a service's tasks: when the new spec is kept, and when it
+//! is rolled back.
 
 use skep_model::routing::load::{Attempts, Comparison, Reading, RequestLoad};
 use skep_model::services::service::{EndpointSpec, PortConfig, UpdateState};
