@@ -1,8 +1,9 @@
-//! Links `skep` statically where cargo does not read `.cargo/config.toml`, as in `cargo install --git`, and passes the
-//! linker the options that make the program smaller.
+//! The build script of `skep`. It makes sure that the binary is linked statically, and passes the linker the options
+//! that make the binary smaller.
 //!
 //! The binary must be static because it also runs inside containers, as `--init` and in the image `skep/whoami`. A
-//! container's file system lacks the host's shared libraries.
+//! container's file system lacks the host's shared libraries. `.cargo/config.toml` normally asks for static linking,
+//! but some commands, such as `cargo install --git`, do not read that file.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

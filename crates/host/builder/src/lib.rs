@@ -1,14 +1,18 @@
 //! The image builder behind `docker build`. The crate `skep-build` turns a Dockerfile into a plan; this crate runs the
 //! plan's steps in the engine's containers, and keeps the build cache.
 //!
-//! Must not decide what a Dockerfile means, and must not know about swarms: other hosts' caches come from
-//! [`CachePeers`].
+//! This crate must not decide what a Dockerfile means, and must not know about swarms. It reaches the caches of other
+//! hosts only through [`CachePeers`].
 //!
 //! ```text
 //!   classic (POST /build) --+                +-- session: files, secrets and logins of the client
 //!                           +--> request --> job --> export
 //!   grpc (POST /grpc) ------+                +-- cache, files
 //! ```
+//!
+//! The modules `classic` and `grpc` serve Docker's two build APIs, and both produce a `request`. A `job` runs that
+//! request, and `export` writes the result. The job uses the client's `session`, the build `cache`, and the file trees
+//! in `files`.
 //!
 //! Read first: [`Builder`], then `job`, then `job::step`.
 

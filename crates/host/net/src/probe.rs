@@ -1,8 +1,9 @@
-//! Checks for `skep doctor`: which packets get from host to host, and which features this kernel lacks.
+//! The network probes of `skep doctor`. They find out which packets get from host to host, and which features this
+//! kernel lacks.
 //!
-//! A test datagram counts as received once it has passed this host's firewall: a raw socket sees what the kernel is
-//! about to deliver, whichever process has the port. Datagrams to a VXLAN port carry a VXLAN id that no network has, so
-//! the kernel drops them afterwards.
+//! A test datagram counts as received once it has passed this host's firewall. The probe listens on a raw socket, which
+//! sees the datagram even if another process has bound the port. A datagram to a VXLAN port carries a VXLAN id that no
+//! network has, so the kernel drops the datagram after the probe has seen it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,5 +1,5 @@
-//! Forwards requests for skep's web dashboard to the daemon. It also issues the TLS certificates for clients that open
-//! the dashboard by this host's own name or address.
+//! Forwards requests for skep's web dashboard to the daemon. This module also issues the dashboard's TLS certificate
+//! when a client connects to this host's own name or address.
 
 use std::collections::HashMap;
 use std::io;

@@ -6,7 +6,8 @@
 //! [`Jobs::wakes_at`]. Times are those of a monotonic clock. A new daemon starts with no jobs.
 //!
 //! The diagram shows the steps and events of each kind of job. A *paused* backup freezes the containers that write to
-//! the volume, and a *live* backup lets them run. A *hook* backup saves the output of a command such as `pg_dump`.
+//! the volume, and a *live* backup lets them run. A *hook* backup saves the output of a command such as `pg_dump`. Live
+//! and hook backups are held back until the freeze is over, and the step `Release` then starts them.
 //!
 //! ```text
 //! paused:       Begin -> Prepared -> Freeze -> Frozen -> Capture -> Captured -> Thaw -> Thawed -> Store -> Ended
@@ -14,9 +15,13 @@
 //! other jobs:   Begin -> Ended
 //! ```
 //!
-//! The leader moves all hosts of a backup run through common stages. A paused backup gets [`Step::Store`] only if the
-//! run reached the stage `Thawing` while this host's containers were still frozen, and the freeze was never broken.
-//! This proves that there was one instant at which the containers on all hosts of the run were frozen.
+//! A *run* is a group of jobs, which may be on several hosts. A step is an action of one host, whereas a *stage* is the
+//! state of the whole run. The leader sets the stage `Thawing` once all hosts of the run have frozen their containers.
+//! A host takes the step `Thaw` when it has seen that stage and has captured its changed files, or when it gives up.
+//!
+//! A paused backup gets [`Step::Store`] only if the host saw the stage `Thawing` while its containers were still
+//! frozen, and the freeze was never broken. This proves that the containers on all hosts were frozen at the same
+//! instant.
 
 mod run;
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Merges the Compose files of a project into one tree, the *model*. The model has the long syntax and absolute paths,
-//! but its names and types are not final yet.
+//! Merges the Compose files of a project into one tree, the *model*. The model uses Compose's long syntax and absolute
+//! paths. `normalize` later adds implied values, such as the names of resources.
 //!
 //! Each YAML document goes through three steps: its variables are substituted, its `include` and `extends` are
 //! resolved, and it is merged into the documents before it. The result is validated and expanded to the long syntax

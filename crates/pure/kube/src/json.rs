@@ -1,5 +1,6 @@
-//! Helpers that read fields from the JSON of a Kubernetes object. The object has passed the schema check, so a missing
-//! field reads as the empty value of its type.
+//! Helpers that read fields from the JSON of a Kubernetes object. A missing field reads as the empty value of its type.
+//!
+//! The helpers report no type errors, because the object has already passed the schema check.
 
 use serde_json::Value;
 use skep_model::Labels;

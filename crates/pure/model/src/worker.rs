@@ -1,8 +1,8 @@
 //! The types that a node needs to run its tasks.
 //!
-//! They describe the tasks and images that the leader assigns to the node, the wanted network state of the kernel, and
-//! the containers' network namespaces. Two modules also handle failed health checks, and hide secrets in a task's
-//! output.
+//! The types describe the tasks and images that the leader assigns to the node, the wanted network state of the kernel,
+//! and the containers' network namespaces. Besides these types, `task_health` decides what a failed health check means
+//! for a task, and `mask` hides secrets in a task's output.
 
 pub mod assignment;
 pub mod images;

@@ -1,8 +1,8 @@
 //! Configuration of one manager's consensus. Every default is a named constant.
 //!
-//! A follower takes the leader for dead after a silence of [`ELECTION_MIN`] to [`ELECTION_MAX`]. On an overloaded
-//! machine, where timers fire late, the follower automatically adds that delay to its timeout, up to
-//! [`ELECTION_STRETCH_MAX`] (`patience.rs`).
+//! A follower assumes that the leader is dead after a silence of [`ELECTION_MIN`] to [`ELECTION_MAX`]. On an overloaded
+//! machine, timers fire late. The follower measures how late they fire, and extends its timeout by that much, but by at
+//! most [`ELECTION_STRETCH_MAX`] (`patience.rs`).
 //!
 //! One follower that times out by mistake does no harm, because it first asks whether the other managers would vote for
 //! it (pre-vote). A manager refuses if it has heard the leader within the *lease*, which is half of [`ELECTION_MAX`].

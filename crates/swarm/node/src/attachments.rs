@@ -1,8 +1,8 @@
 //! Attaches standalone containers (`docker run --network`) to swarm networks, on any node.
 //!
 //! Before such a container starts or is connected, the node asks the leader for an IP address ([`Member::attach`]). The
-//! leader then sends the network's definition to the node, as it does for a task. `sandboxes::reconcile` detaches the
-//! container.
+//! leader then sends the network's definition to the node, as it does for a task. When the container is gone, the
+//! module `sandboxes::reconcile` asks the leader to detach it.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! The state machine of this host's swarm membership: outside a swarm, joining, inside, or leaving.
 //!
-//! One transition runs at a time; readers never wait for it.
+//! Only one transition, such as a join, runs at a time. Code that only reads the present state never waits for a
+//! transition to end.
 
 mod alone;
 mod init;

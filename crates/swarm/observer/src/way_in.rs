@@ -1,4 +1,5 @@
-//! The leader's loop that tests whether visitors can reach the swarm, as [`skep_monitor::signals::way_in`] decides.
+//! The leader's loop that tests whether visitors can reach the swarm. [`skep_monitor::signals::way_in`] plans the tests
+//! and judges their results.
 
 use futures_util::future::{BoxFuture, join_all};
 use skep_control::doctor::{ProbedHost, routine};

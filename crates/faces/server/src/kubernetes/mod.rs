@@ -7,7 +7,16 @@
 //!                                               +--> kubelet
 //! ```
 //!
-//! Read first: `dispatch`, then `face`.
+//! Each name in the diagram is a module:
+//!
+//! - `port` opens the port, and `connection` serves HTTP on each connection.
+//! - `dispatch` authorizes a request and picks its handler. `client` identifies the user who sent the request.
+//! - `reads`, `watches` and `writes` handle the requests for objects.
+//! - `containers` handles logs, exec, attach and port-forward, and `proxy` forwards HTTP requests to a pod. Both use
+//!   `host_line` to call the pod's host, where `on_host` answers.
+//! - `kubelet` answers in place of a node's kubelet, which skep does not run.
+//!
+//! Read first: `dispatch`, then `face`, which has the state that all requests share.
 
 mod answer;
 mod certificate;

@@ -1,4 +1,4 @@
-//! Tests of successful backups on each kind of target, and that restic can read them.
+//! Tests that backups succeed on each kind of target, and that restic can read them.
 
 use std::fs;
 use std::io::Cursor;

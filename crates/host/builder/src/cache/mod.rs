@@ -1,7 +1,8 @@
-//! The build cache: results of steps, and directories that builds use again.
+//! The build cache. It keeps the results of build steps, and reusable directories such as cache mounts.
 //!
-//! Each entry is a directory `build/<id>` with `entry.json`. A step's entry names a layer, which is pinned in the image
-//! store. Cache mounts, contexts and downloads have their files in `data`.
+//! Each cache entry is a directory `build/<id>` with a file `entry.json`. The entry of a step names a layer, which is
+//! pinned in the image store. The entry of a cache mount, a build context or a download has its files in the
+//! subdirectory `data`.
 
 mod durability;
 pub(crate) mod inline;

@@ -1,4 +1,4 @@
-//! The meaning of `HostConfig::network_mode`, which the API and the records on disk have as text.
+//! Parses a container's network mode (`HostConfig::network_mode`). The API and the records on disk hold it as text.
 
 use skep_model::containers::container::HostConfig;
 

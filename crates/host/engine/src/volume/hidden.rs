@@ -1,5 +1,5 @@
-//! Detects that a volume hides files that are new or changed in a container's image. A volume is filled from the image
-//! only once, so after an update of the image it still has the old files.
+//! Detects when a volume hides new or changed files of a container's image. A volume is filled from the image only
+//! once, so the volume keeps the old files after the image is updated.
 
 use std::fs::File;
 use std::io::Read;

@@ -1,16 +1,21 @@
 //! Builds the IPv4 firewall for bridge networks: one nftables table, computed from the networks and the published
 //! ports.
 //!
+//! The table has these base chains:
+//!
 //! ```text
-//! prerouting -300  to or from 127.0.0.0/8, from a bridge: drop (bridges accept such packets, see `driver`)
-//! dstnat           to an address of the host: proto . address . port, then proto . port -> container . port
-//! output nat       the same, for the host itself and its 127.0.0.1
-//! forward          replies; otherwise into a bridge only published ports, and nothing in or out of an internal one
-//! srcnat           masquerade: out of a bridge, back into it by a published port, and from 127.0.0.1
+//! raw          drops packets that come from a bridge and have an address in 127.0.0.0/8 (bridges accept such
+//!              packets, see `driver`)
+//! prerouting   forwards a published port to its container (DNAT); a port published on one address of the host
+//!              comes before a port published on all addresses
+//! output       does the same for the host's own connections, including those to 127.0.0.1
+//! forward      accepts replies; otherwise lets only published ports into a bridge, and nothing into or out of the
+//!              bridge of an internal network
+//! postrouting  masquerades packets that leave a bridge, return to it by a published port, or come from 127.0.0.1
 //! ```
 //!
 //! Published ports are elements of two maps, so a starting container changes one element and no rule. The user's own
-//! rules stay untouched; an `accept` here ends only the evaluation of this chain.
+//! rules stay untouched and still apply, because an `accept` in this table ends only the chain that it is in.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,7 +1,8 @@
 //! Encodes the nftables transaction that turns the old version of a table into the new version.
 //!
-//! The kernel demands an order within a transaction: a name must exist before it is used, and must be unused before it
-//! is removed. So: table, new sets, new chains, rules, elements removed and added, chains removed, sets removed.
+//! Within a transaction, the kernel demands that a name exists before it is used, and is unused before it is removed.
+//! So the transaction first creates the table, the new sets and the new chains. It then changes the rules, and removes
+//! and adds elements. Last, it removes the old chains and then the old sets.
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;

@@ -1,8 +1,8 @@
 //! A *sandbox* is a container's network namespace with its interfaces. These modules cover a sandbox's record on disk,
 //! its generated `/etc/hosts` and `/etc/resolv.conf`, and the names that it resolves.
 //!
-//! The record is in `<exec_root>/net/<container id>.json`, from which a restarted daemon adopts the sandbox. `host`
-//! creates and removes sandboxes.
+//! The record is the file `<exec_root>/net/<container id>.json`. A restarted daemon reads that file to take over the
+//! sandbox. Sandboxes are created and removed elsewhere, in the module `host`.
 
 pub(crate) mod files;
 mod names;

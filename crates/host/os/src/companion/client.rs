@@ -1,5 +1,7 @@
-//! The daemon's handle of a *companion*, a helper process that carries traffic and outlives the daemon. The handle
-//! finds or starts the process, replaces it, and starts it again if it dies.
+//! The daemon's handle of a *companion*, a helper process that carries traffic and outlives the daemon.
+//!
+//! The handle finds the running process, or starts one. It replaces a process that has died, or that belongs to another
+//! build of skep.
 
 use std::fs::DirBuilder;
 use std::io;

@@ -1,9 +1,11 @@
 //! The order in which the load balancer gives new connections to the backends of an address. There are two modes:
 //!
-//! - Round robin: each backend comes once, or as often as its weight says, evenly spread. Every host starts at a
-//!   different position, so that hosts do not all start with the same backend.
-//! - By client: there is a fixed number of slots, the same on every host. Each slot goes to the backend with the
-//!   highest score for it (rendezvous hashing), so that adding or removing a backend moves no other backend's clients.
+//! - Round robin: each backend has one turn in a round, or more turns if it has a higher weight. A backend's turns are
+//!   spread evenly over the round. Every host starts at a different position, so that hosts do not all start with the
+//!   same backend.
+//! - By client: each client maps to one of a fixed number of slots, which are the same on every host. Each slot goes to
+//!   the backend with the highest score for that slot (rendezvous hashing). So adding or removing a backend moves no
+//!   client between the other backends.
 
 use skep_model::worker::plan::Ring;
 

@@ -7,8 +7,9 @@
 //! 1. The host never carries out an order of the leader that is older than the last order it has carried out.
 //! 2. The host resumes frozen writes, or forces its copy to be DRBD's primary, only in the phase `Alone`, and only
 //!    while the copy is disconnected from the other copy.
-//! 3. The host attaches a disk only in a phase in which the copies are not linked, and first records the order's epoch
-//!    (its sequence number). So the leader always knows when a copy that may have missed writes catches up.
+//! 3. The host attaches its disk to DRBD only while the order keeps the copies disconnected. It first records the
+//!    order's epoch (sequence number), and reports that epoch to the leader. A disk may have missed writes while it was
+//!    detached, and the epoch tells the leader which disk has been attached again.
 //! 4. The host never resumes the frozen writes of a copy that the leader has decided against. The host kills the
 //!    writing processes, and then fails their writes.
 

@@ -1,12 +1,14 @@
 //! Converts a database's data to a new major version of its server, before a deploy updates the stack's services (ADR
 //! 0058).
 //!
+//! The conversion has three phases:
+//!
 //! ```text
 //!   Closing: the old server runs without clients --> BackingUp: it dumps --> Restoring: the new server loads
 //! ```
 //!
-//! Clients cannot write once the dump has begun. The volume holds only the old version's files until the new server has
-//! loaded the whole dump.
+//! Clients cannot write once the dump has begun. The old version's files stay in the volume, and are replaced only
+//! after the new server has loaded the whole dump.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Compiles the fields of a Service that say at which addresses it is published, and which clients may connect.
+//! Compiles how a Kubernetes Service is exposed: the addresses at which it is published, and the clients that may
+//! connect to it.
 
 use std::net::{IpAddr, Ipv4Addr};
 

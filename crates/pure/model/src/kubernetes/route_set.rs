@@ -1,8 +1,10 @@
 //! The routes of one Ingress, HTTPRoute, TCPRoute or VirtualService of the Kubernetes API.
 //!
 //! A route's conditions are stored as typed values, and not as text in Traefik's rule syntax. So a crafted path or
-//! header value cannot change the meaning of a route. The exception is Traefik's own kinds, such as `IngressRoute`.
-//! Users write their rules as such text, which is stored in [`RouteSet::definitions`].
+//! header value cannot change the meaning of a route.
+//!
+//! Traefik's own kinds, such as `IngressRoute`, are the exception, because users write them in that rule syntax. Their
+//! rules are stored as text, in [`RouteSet::definitions`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,7 +1,7 @@
-//! A task: one attempt to run one instance of a service on one node. Only its state changes; every change of the
-//! template makes a new task.
+//! A task: one attempt to run one instance of a service on one node. A task's spec never changes, so a change of the
+//! service's task template makes a new task.
 //!
-//! The state only advances, like a Lamport clock (swarmkit `api/types.proto`): if two reports of a task's state differ,
+//! A task's state only advances, like a Lamport clock (swarmkit `api/types.proto`): if two reports of the state differ,
 //! the higher state is the right one. Managers write `desired_state`. Once a task is assigned, only the agent on its
 //! node advances `status`.
 

@@ -1,5 +1,5 @@
-//! Finds the files and folders of a Compose project that services bind-mount. A writable one is stored in a volume, so
-//! this module chooses that volume and a subpath in it.
+//! Finds the files and folders of a Compose project that services bind-mount. skep stores each writable file or folder
+//! in a volume. This module chooses the volume, and the subpath in that volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 

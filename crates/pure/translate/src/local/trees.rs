@@ -1,5 +1,5 @@
-//! Describes the files in each folder of a Compose project that is bind-mounted writable. Such a folder becomes a
-//! volume, and a deploy compares the described files with the files in that volume.
+//! Describes the files in each folder of a Compose project that a service bind-mounts with write access. skep stores
+//! such a folder in a volume. A deploy compares the description with the volume's files.
 
 use std::collections::{BTreeMap, BTreeSet};
 

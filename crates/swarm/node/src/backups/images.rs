@@ -1,4 +1,4 @@
-//! Backs up the images that are in no registry, with each backup of the swarm's state, and loads them again in a
+//! Adds the images that are in no registry to each backup of the swarm's state, and loads these images again in a
 //! restore (ADR 0043).
 //!
 //! Each image is saved once, as one snapshot. Every later backup of the state refers to that snapshot for as long as a

@@ -1,9 +1,11 @@
-//! Runs the child processes of one backup job. It waits for a free slot, because only a few jobs may run at once. It
-//! also relays events and signals, and retries if the backup repository is locked.
+//! Runs the child processes of one backup job, and relays their events and signals. If the backup repository is locked,
+//! the job is tried again.
 //!
-//! Some jobs freeze containers, and must first wait until the other jobs of the same backup are ready. Such a job
-//! releases its slot while it waits, so that the other jobs can get a slot. The job also needs no slot during the
-//! freeze, so that containers never stay frozen while their job is queued.
+//! Only a few jobs may run at once, so a job first waits for a free *slot*.
+//!
+//! A job that freezes containers must wait until the other jobs of the same backup are ready. The job gives up its slot
+//! before that wait, so that the other jobs can run. It takes a slot again only after the freeze, so containers never
+//! stay frozen while their job waits for a slot.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `docker swarm join`: gets a certificate for a token, and becomes a member.
+//! `docker swarm join`: this host presents a join token to a manager, gets a certificate, and becomes a member.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

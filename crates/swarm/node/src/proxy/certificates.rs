@@ -1,4 +1,5 @@
-//! Orders and stores the TLS certificates that [`skep_control::certificates`] asks for, while this manager leads.
+//! Orders and stores TLS certificates while this manager is the leader. [`skep_control::certificates`] decides which
+//! certificates are needed.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! The server that gives images and cached build steps to other nodes. Any member gets content whose digest or key it
-//! knows. Only managers may look up names, so a worker cannot browse other hosts.
+//! The server that gives images and cached build steps to other nodes.
+//!
+//! Any node may fetch an image by its digest, or a build step by its cache key. Only managers may freely look up images
+//! by name, so a worker cannot browse the images of other hosts.
 
 use std::sync::Arc;
 

@@ -8,9 +8,13 @@
 //!             --orders--> replication --steps--> DRBD; the keeper reports its block copies (ADR 0054)
 //! ```
 //!
-//! `keeper` is the main loop. `fetch` receives a volume that moves to this host. `standbys` and `update` keep copies of
-//! other nodes' volumes up to date. On the volume's *home*, the node that holds the data, `serve` sends the files and
-//! `freeze` pauses the containers that write to them. A *pipe* carries files, and a *line* is a control connection.
+//! `keeper` is the main loop. It gets its orders in the leader's *assignments* for this host. It also surveys the
+//! volumes on disk, and reports them over the host's *session* with the leader. The report includes the *block copies*,
+//! which are this host's copies of the volumes that DRBD replicates.
+//!
+//! `fetch` receives a volume that moves to this host. `standbys` and `update` keep copies of other nodes' volumes up to
+//! date. On the volume's *home*, the node that holds the data, `serve` sends the files and `freeze` pauses the
+//! containers that write to them. A *pipe* carries files, and a *line* is a control connection.
 //!
 //! Read first: `keeper`. `agent_loop/volume_gate.rs` keeps a container from starting on an outdated copy of a volume.
 

@@ -1,8 +1,8 @@
 //! Simulates the updates of a standby, which is a volume's copy on a second node. This module takes the steps that
 //! `skep_agent::volumes::update` decides, and also plays the source node.
 //!
-//! One round of copying reads several volumes in turn, and the simulated containers write between two reads. So the
-//! copies show one instant only if the containers stay frozen for the whole round.
+//! One round of copying reads several volumes in turn, and the simulated containers write between two reads unless they
+//! are frozen. So if the freeze does not last for the whole round, the standbys get data from different moments.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

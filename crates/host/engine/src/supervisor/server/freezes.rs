@@ -1,8 +1,8 @@
-//! Freezes containers' cgroups for the daemon, as for a backup. They stay frozen until the daemon thaws them, a
-//! deadline passes, or the daemon's connection closes.
+//! Freezes containers' cgroups at the daemon's request, for example during a backup. They stay frozen until the daemon
+//! asks for a thaw, a deadline passes, or the daemon's connection closes.
 //!
-//! The supervisor does both the freezing and the thawing. If the daemon did the freezing, it could do so after the
-//! deadline had passed, and then nobody would thaw.
+//! The supervisor does both the freezing and the thawing. If the daemon did the freezing itself, a slow daemon could
+//! freeze a container after the supervisor's deadline had passed. Then nobody would thaw that container.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,14 +1,14 @@
 //! Volumes whose files are on a replicated DRBD device (ADR 0054). The caller mounts the device, and *offers* one of
 //! its folders to containers.
 //!
-//! This module bind-mounts the offered folder on the volume's `_data` directory. The methods block.
+//! This module bind-mounts the offered folder on the volume's `_data` directory. Its methods do blocking I/O.
 //!
 //! While DRBD has suspended the device, every read and write blocks. So this module never accesses the device while it
 //! holds a lock. `stat` and `statfs` on the mount's root are safe, because the kernel answers them from memory.
 //!
 //! A container that mounts the host's `/` or skep's data root gets its own copies of the device's mount and of the bind
-//! mount. These copies keep the device open, and an unmount on the host may miss them. The kernel drops the copies when
-//! their mount point is deleted.
+//! mount. These copies keep the device open, and an unmount on the host may miss them. So this module also deletes the
+//! mount point after an unmount, which makes the kernel drop the copies.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,7 +1,8 @@
-//! Records in a service's spec whether an admin or an operator (a user who is limited to some stacks) set
-//! `--update-failure-action` to `rollback`.
+//! Records who chose `--update-failure-action rollback` for a service. The service's spec stores that user's role:
+//! admin, or operator (a user who is limited to some stacks).
 //!
-//! An automatic rollback is later checked with the rights of that role.
+//! When an update fails, the automatic rollback is checked with the rights of that role. Otherwise an operator could
+//! use a rollback to regain a privilege that an admin has taken away.
 
 use skep_model::admin::access::Role;
 use skep_model::services::service::{Chooser, FailureAction, ServiceSpec, UpdateConfig};

@@ -1,5 +1,5 @@
-//! The working data of one pass in which the leader decides about backups and restores. It has editable copies of the
-//! operations (*runs*), and the other records that the pass reads or changes.
+//! The data that the leader works on while it decides about backups and restores. A [`Run`] is an editable copy of one
+//! such operation. A [`Scene`] has the other records that the leader reads or changes.
 
 use std::time::Duration;
 

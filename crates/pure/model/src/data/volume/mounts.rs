@@ -1,5 +1,5 @@
-//! Finds the mounts of a service whose volumes have a *home*, which is the node that the swarm has recorded as holding
-//! the data.
+//! Finds out which of a service's mounts use a volume with a *home*. The home is the node that the swarm has recorded
+//! as holding the volume's data.
 
 use std::collections::BTreeMap;
 

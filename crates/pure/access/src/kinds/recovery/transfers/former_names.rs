@@ -1,4 +1,4 @@
-//! Keeps services from starting empty under the old name of a renamed volume.
+//! Keeps services from mounting a renamed volume by its old name, which would give them a new, empty volume.
 //!
 //! A volume is renamed only while no service mounts it. The record of the renamed volume lists its former names.
 //! Admission refuses a service spec that mounts a former name, until a volume of that name exists again.

@@ -1,4 +1,4 @@
-//! The order by which the leader tells one host what to do with its copy of a replicated volume.
+//! An *order* is a message from the leader. It tells one host what to do with its copy of a replicated volume.
 
 use std::net::Ipv4Addr;
 
