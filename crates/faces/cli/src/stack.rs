@@ -1,9 +1,14 @@
 //! The commands for stacks, which are deployed Compose projects: `skep deploy`, `skep stack …`, and the counterparts of
 //! the other `docker compose` commands ([`verbs`]).
 //!
+//! A deploy passes through four modules:
+//!
 //! ```text
-//!   deploy (read the project) -> build -> change (plan, request) -> watch (progress, end)
+//!   deploy --> build --> change --> watch
 //! ```
+//!
+//! `deploy` reads the project, and `build` has its images built. `change` prints the plan and sends the request.
+//! `watch` shows the progress until the rollout ends.
 
 mod build;
 mod change;

@@ -12,7 +12,10 @@
 //!   web (dashboard's port) ---+                                                           \-> stream/*
 //! ```
 //!
-//! `kubernetes` serves the Kubernetes API on a port of its own.
+//! The diagram shows the modules that a request passes through. `app` is the common middleware, `router` finds the
+//! route, and `gate` authorizes the request. Then either `remote` forwards the request to another node, or a handler in
+//! `routes` calls the crate `node` (the swarm) or `engine` (this host's containers). `stream` writes the streaming
+//! responses. The module `kubernetes` serves the Kubernetes API on a port of its own.
 //!
 //! Read first: [`Server`], then `route` and `app`, then any file of `routes`.
 

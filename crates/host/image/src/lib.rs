@@ -8,13 +8,17 @@
 //!                            data_root/images/{state.json,configs,manifests}
 //! ```
 //!
-//! Manages names (references, ids), storage and removal. Knows nothing about running containers: it returns layer
-//! directories, and the engine reports which images are in use.
+//! In a layer's directory, `diff` has the unpacked files, `blob` is the original archive, and `layer.json` has the
+//! metadata. The file `synced` marks that the unpacked files have reached the disk.
+//!
+//! This crate manages the names of images (references and ids), their storage and their removal. It knows nothing about
+//! running containers: it returns layer directories, and the container engine tells it which images are in use.
 //!
 //! Each layer is unpacked once, into a directory named after its diff id (the digest of its tar). That works because a
-//! tar is unpacked independently of the layers below; overlayfs then stacks the directories. The original blob is kept,
-//! too. A tar made from the directory might have other bytes, and match neither the diff id nor the digest in
-//! registries. This costs disk space, but makes push and save exact.
+//! tar is unpacked independently of the layers below; overlayfs then stacks the directories. The original archive is
+//! kept too, because a tar made from the directory might have other bytes. Such a tar would match neither the diff id
+//! nor the digest in registries. Keeping the archive costs disk space, but lets push and save reproduce a layer
+//! exactly.
 //!
 //! Read first: `types` for the values, `state` for the database, `layer` and `unpack` for the files on disk, `store`
 //! for how they are kept consistent, `layer::durability` for what a power failure leaves.

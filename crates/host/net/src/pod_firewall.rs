@@ -1,4 +1,5 @@
-//! Rules in a pod's namespace that carry out its network policies, on all its interfaces.
+//! The nftables rules that enforce a pod's Kubernetes network policies. The rules are in the pod's network namespace,
+//! and apply to all its interfaces.
 //!
 //! ```text
 //! chain policy-in   { type filter hook input; iifname lo accept; ct direction reply accept
@@ -6,8 +7,11 @@
 //! chain policy-in-0 { meta l4proto tcp th dport 80-80 accept }
 //! ```
 //!
-//! The chain `policy-out` does the same for outgoing traffic. It runs after address translation, so it sees the address
-//! of a Service's backend. Health probes come from inside the namespace, and always pass.
+//! Each group of allowed peers has a number, here 0. The set `@policy-in-0` has the group's addresses, and the chain
+//! `policy-in-0` accepts the ports that the group may use.
+//!
+//! The chain `policy-out` filters outgoing traffic in the same way. It runs after address translation, so it sees the
+//! address of a Service's backend. Health probes come from inside the network namespace, and always pass.
 //!
 //! Forbidden packets are dropped instead of rejected. A new pod's first packet may arrive before this host has learned
 //! of that pod, and after a drop the pod's retry can succeed.

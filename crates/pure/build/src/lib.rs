@@ -1,12 +1,16 @@
 //! The Dockerfile front end: parses a Dockerfile into a plan of build steps, selects the files that each step reads,
 //! and computes the cache keys.
 //!
-//! It must not know how images are stored or steps are run: `skep-builder` carries the plan out.
+//! This crate must not know how images are stored or steps are run: `skep-builder` carries the plan out.
 //!
 //! ```text
-//!   text (instructions) -> plan (variables, stages, image config) -> step (the values of a plan)
-//!   tree (files of a source) -> key
+//!   text --> plan --> step
+//!   tree --> key
 //! ```
+//!
+//! The diagram shows how data flows between the modules. `text` splits the Dockerfile into instructions. `plan` expands
+//! the variables, and works out the stages and the image's config. `step` has the types of the resulting plan. `tree`
+//! selects the files that a step reads, and `key` computes the step's cache key from the step and these files.
 //!
 //! Read first: [`step`], then [`plan`].
 

@@ -1,12 +1,12 @@
 //! Raft consensus for the swarm's managers: they agree on one log of batches of changes, and each manager applies that
 //! log to its copy of the store.
 //!
-//! This crate decides when a batch is committed, who leads, and how both survive a crash. It must not know what a batch
-//! means (`store` does), how bytes reach a peer (the caller provides a [`Transport`]), or where the storage key comes
-//! from.
+//! This crate decides when a batch is committed and which manager leads, and how these decisions survive a crash. It
+//! must not know what a batch means (`store` does), how bytes reach a peer (the caller provides a [`Transport`]), or
+//! where the key that encrypts the log comes from.
 //!
 //! ```text
-//!  propose(batch) ──> leader ──> log (raft.db, sealed) ──> quorum ──> Store::apply on every manager ──> view(), events()
+//!  propose(batch) ─> leader ─> log (raft.db, encrypted) ─> quorum ─> Store::apply on every manager ─> view(), events()
 //!                                      peers <── Transport::call / handle_rpc ──> peers
 //! ```
 //!

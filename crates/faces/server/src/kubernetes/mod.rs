@@ -4,7 +4,7 @@
 //! ```text
 //!   port --> connection --> dispatch (client) --+--> reads, watches, writes
 //!                                               +--> containers, proxy --> host_line --> on_host, on the pod's host
-//!                                               +--> kubelet
+//!                                               +--> proxy --> kubelet
 //! ```
 //!
 //! Each name in the diagram is a module:
@@ -14,7 +14,8 @@
 //! - `reads`, `watches` and `writes` handle the requests for objects.
 //! - `containers` handles logs, exec, attach and port-forward, and `proxy` forwards HTTP requests to a pod. Both use
 //!   `host_line` to call the pod's host, where `on_host` answers.
-//! - `kubelet` answers in place of a node's kubelet, which skep does not run.
+//! - `kubelet` answers in place of a node's kubelet, which skep does not run. Requests on the kubelet's own port go
+//!   there straight from `connection`.
 //!
 //! Read first: `dispatch`, then `face`, which has the state that all requests share.
 

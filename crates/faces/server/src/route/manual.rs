@@ -1,7 +1,8 @@
 //! The documentation that each API route carries. A test generates the OpenAPI description and the list of routes from
 //! this documentation.
 //!
-//! The daemon never reads the documentation, and contains no code for its JSON schemas.
+//! The daemon never reads the documentation. The code that describes the JSON schemas of requests and responses is
+//! compiled only for tests.
 #![cfg_attr(not(test), expect(dead_code))]
 
 use serde::de::DeserializeOwned;

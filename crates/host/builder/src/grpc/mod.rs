@@ -1,8 +1,8 @@
 //! BuildKit's gRPC API, as far as buildx and compose use it.
 //!
-//! A client makes these calls for one build, all at once: `Control/Solve` names the outputs and waits, `Control/Status`
-//! streams the progress, `LLBBridge/Solve` builds, and `LLBBridge/Return` names the result that `Control/Solve`
-//! exports.
+//! A client makes four calls for one build, and the calls overlap. `Control/Solve` names the build's outputs, and stays
+//! open until the build ends. Meanwhile `Control/Status` streams the progress, and `LLBBridge/Solve` runs the build.
+//! Finally `LLBBridge/Return` names the result, which `Control/Solve` then exports.
 
 mod control;
 mod gateway;

@@ -1,4 +1,5 @@
-//! Project quotas of XFS and ext4, which no safe wrapper offers.
+//! The system calls for project quotas on XFS and ext4. They are made directly, because no crate offers a safe wrapper
+//! for them.
 
 use std::fs::File;
 use std::io;

@@ -1,8 +1,9 @@
 //! `docker top`: lists processes as `ps` does with the same options. dockerd runs the host's `ps`, but skep reads
 //! `/proc` itself, because a host may lack `ps`.
 //!
-//! A command's arguments may hold secrets, so they appear only in the last column. skep's API server hides the
-//! arguments from restricted users, but only in that column, and so do the servers of earlier releases. dockerd, too,
+//! A command's arguments may hold secrets, so skep's API server hides them from restricted users. The server removes
+//! the arguments only from the last column, and the servers of earlier releases do the same. For that reason, this
+//! module never puts the arguments into any other column. dockerd also shows them only in the last column, because it
 //! cuts every other column at its first space.
 
 mod columns;

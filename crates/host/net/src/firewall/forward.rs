@@ -7,10 +7,12 @@
 //! -A SKEP-ab12 -o docker0 -j ACCEPT
 //! ```
 //!
-//! A packet that one table drops is lost, whatever the other tables decide. ufw, former dockerds and many
-//! administrators set the policy of FORWARD to drop. So FORWARD itself must accept the containers' packets. skep's own
-//! table ([`crate::bridge::rules`]) then decides which of these packets really reach a container, since a drop in that
-//! table is just as final.
+//! `SKEP-ab12` is skep's own chain. Its four hex digits identify the daemon.
+//!
+//! If any nftables table drops a packet, no other table can save the packet. The policy of FORWARD is often set to
+//! drop, by ufw, by an administrator, or by a dockerd that ran on the host earlier. So FORWARD itself must accept the
+//! containers' packets. This does not expose the containers, because skep's own table ([`crate::bridge::rules`]) still
+//! drops the packets that must not reach them.
 //!
 //! The rules use only expressions that iptables itself writes, because iptables refuses to list a table that contains
 //! other expressions.

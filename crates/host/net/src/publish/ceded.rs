@@ -1,6 +1,8 @@
 //! Stores the list of *ceded* ports: published ports that a service or a container has handed over to the built-in
-//! proxy. Without the list, a restarted daemon would take these ports from the running proxy when it adopts the
-//! containers.
+//! proxy.
+//!
+//! A restarted daemon publishes the ports of the running containers again. Without the list, the daemon would take the
+//! ceded ports away from the running proxy.
 
 use std::io;
 use std::path::Path;

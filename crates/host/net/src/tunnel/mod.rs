@@ -2,16 +2,16 @@
 //! which means that it encrypts and authenticates the frame.
 //!
 //! ```text
-//!   overlay namespace            skep-tunnel                                  host namespace
-//!   br0 --- tap-sealed ---> reader, a thread a network: seal ---------> udp, the port after VXLAN's
-//!               ^---------- receiver, one thread: open, replay check <---------'
+//!   overlay's namespace       process skep-tunnel                                 host's namespace
+//!   bridge -- TAP device ---> one thread per network seals frames --------------> UDP socket (VXLAN's port + 1)
+//!                 ^---------- one thread decrypts frames and drops replays <--------'
 //! ```
 //!
 //! An encrypted network has no VXLAN link, so none of its frames can leave or enter in the clear. Without a key,
-//! nothing is carried. The tunnel has a `process` of its own. The network plan from the swarm says which host has which
-//! MAC, so no address is learned and no frame is flooded. The tunnel itself answers ARP requests and neighbour
-//! solicitations. The modules `seal` and `open` decide what is sent and accepted, and use neither a socket nor a clock.
-//! The module `wire` defines the format.
+//! nothing is carried. The tunnel runs in a separate process (module `process`). The swarm tells each host which MAC is
+//! on which host, so the tunnel never learns addresses from traffic and never floods a frame. The tunnel itself answers
+//! ARP requests and neighbour solicitations. The modules `seal` and `open` decide what is sent and accepted, and use
+//! neither a socket nor a clock. The module `wire` defines the format.
 //!
 //! With the setting `network.anywhere`, which supports hosts behind NAT, the tunnel carries all overlays. Each host is
 //! then identified by a fixed address on a virtual network of the hosts. Each datagram has a `label` that names its

@@ -1,5 +1,5 @@
-//! skep's replacement for `getaddrinfo`, which all code in the binary calls. [`crate::names`] explains how it resolves
-//! a name.
+//! skep's replacement for `getaddrinfo`. The linker redirects every call of `getaddrinfo` in the binary to this
+//! replacement. [`crate::names`] explains how a name is resolved.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::sync::Once;

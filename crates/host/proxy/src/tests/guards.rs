@@ -1,5 +1,6 @@
-//! Tests that no unusual spelling of a protected path or host gets past the protection. The requests go through this
-//! proxy, Traefik and nginx.
+//! Tests that no unusual spelling of a protected path or host gets past the protection. One test sends the same
+//! requests to skep's proxy, to Traefik and to nginx. If Traefik or nginx asks for a password, skep's proxy must not
+//! let the request pass.
 
 use std::net::SocketAddr;
 

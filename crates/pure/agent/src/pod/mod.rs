@@ -1,11 +1,12 @@
 //! The containers of one pod on its host: their order, probes, hooks and restarts (ADR 0040).
 //!
-//! The state machine of the task sees the pod as a single container. That container is healthy once the pod is ready,
-//! and exits when the pod has ended.
+//! A pod is a task with several containers, and has two state machines. The pod's state machine runs the containers.
+//! The task's state machine, which every task has, sees the whole pod as a single container. That container is healthy
+//! once the pod is ready, and exits when the pod has ended.
 //!
 //! The container engine stores all state that must survive a restart of the daemon, and reports this state as
-//! [`PodFacts`] after every change. So after a restart, the pod's new state machine needs no separate code to take over
-//! a running pod.
+//! [`PodFacts`] after every change. The pod's state machine always works from these facts. So it needs no separate code
+//! to take over a running pod after the daemon has restarted.
 
 mod machine;
 mod member;

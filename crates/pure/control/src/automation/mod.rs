@@ -2,9 +2,13 @@
 //! measured load, and image updates, which need registries (ADR 0038).
 //!
 //! ```text
-//!   View --meters--> hosts --LoadReport--> Loads --> the count and the canary's errors in the service's record
-//!   View --images::next--> a look at the registry, a backup, a new revision
+//!   swarm's state --meters--> hosts --LoadReport--> Loads --> replica count and canary errors, stored for the service
+//!   swarm's state --images::next--> registry check --> backup --> new revision
 //! ```
+//!
+//! The first line is the path of measured load. The module `meters` chooses the services that the hosts measure, and
+//! `Loads` collects the hosts' reports on the leader. The second line is an image update, in which `images::next`
+//! chooses each step.
 //!
 //! The other automatic features are elsewhere: `orchestrate` runs scheduled jobs and canary releases, and `schedule`
 //! moves and evicts tasks. [`describe()`] reports the state of all these features.

@@ -17,7 +17,7 @@
 //!
 //! The margin is needed because the host's clock and the leader's clock may differ in rate, and because a kill takes a
 //! moment. A stored `d` is unreliable if it comes from another leader's clock, or from before this leader's clock was
-//! set. The leader then uses the moment since which its own clock can be trusted as `d`.
+//! set. The leader then replaces `d` with the time since which its own clock has been reliable.
 
 use skep_model::nodes::node::NodeState;
 use skep_model::services::service::Service;

@@ -1,5 +1,6 @@
-//! Finds the ports on which a backend must listen before it counts as started. A backend is a service of `skep deploy`
-//! that has neither a route nor a published TCP port, such as a database.
+//! Finds the ports on which a backend must listen before it counts as started. A backend is a service, such as a
+//! database, that has neither a proxy route nor a published TCP port. Only services that were deployed with
+//! `skep deploy` count as backends.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

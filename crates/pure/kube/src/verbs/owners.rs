@@ -1,9 +1,9 @@
 //! Garbage collection of Kubernetes objects whose owner (in `ownerReferences`) has disappeared without a delete
 //! request, or has never existed.
 //!
-//! An owner can disappear in this way if it is a pod, or an object that skep only computes. When an object is written,
-//! skep records whether it has such an owner or a missing one. The leader's background clean-up then has to check only
-//! the objects with such a record.
+//! Two kinds of owners can disappear without a delete request: pods, and objects that skep does not store but derives
+//! from the swarm's state. When an object is written, skep records which of its owners are of these kinds or are
+//! already missing. The leader's background clean-up then has to check only the recorded owners.
 
 use std::collections::BTreeMap;
 

@@ -1,18 +1,21 @@
-//! Tests that the invariants of backups, restores and standbys detect histories that violate them. A standby is a
-//! volume's copy on a second node.
+//! Tests that the invariants of backups, restores and standbys detect violations. A standby is a volume's copy on a
+//! second node.
 //!
 //! Bugs were also put into the real code on purpose, one at a time, and scripts like those of `tests/backups.rs` found
-//! each bug. The bugs, by invariant:
+//! each bug. The list names each invariant, and then its bugs.
 //!
-//! - one_instant: a backup on two hosts skips the stage `Freezing`;
-//! - pauses: a daemon keeps containers frozen beyond the time limit;
-//! - passwords: every node gets every backup job;
-//! - histories: the record of a volume's backups is kept after the backup target is gone. Seed 76 (`--model`) also
-//!   found a real bug: old snapshots were removed while another volume of the group was still being uploaded;
-//! - schedules: a backup does not count for its due time; a job that a restarted daemon has lost is awaited for ever;
-//! - restores: data is replaced as soon as the first volume has been downloaded; the old data is discarded at once;
-//! - standbys: a failover ignores the old tasks' lease, the standby's age, or the other volumes of its group; a restore
-//!   keeps the standby.
+//! - `one_instant`: A backup on two hosts skips the stage `Freezing`.
+//! - `pauses`: A daemon keeps containers frozen beyond the time limit.
+//! - `passwords`: Every node gets every backup job.
+//! - `histories`: The record of a volume's backups is kept after the storage that held the backups is gone.
+//! - `schedules`: A scheduled backup is still due after it has run. The leader waits for ever for a job that a
+//!   restarted daemon has lost.
+//! - `restores`: Data is replaced as soon as the first volume has been downloaded. The old data is discarded at once.
+//! - `standbys`: A failover does not wait until the old tasks must have stopped. A failover ignores the standby's age.
+//!   A failover ignores the other volumes that must fail over with it. A restore keeps the standby.
+//!
+//! The invariant `histories` also found a real bug, with seed 76 and the simplified replicated log (`--model`). Old
+//! snapshots were removed while another volume of the same group was still being uploaded.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

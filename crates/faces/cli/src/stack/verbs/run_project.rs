@@ -1,5 +1,5 @@
-//! The part of `skep run` that reads the Compose project in the local folder. `skep run` needs the project with
-//! `--build`, and for a service that is not deployed yet.
+//! The part of `skep run` that reads the Compose project in the local folder. The project is needed in two cases: if
+//! `--build` is given, and if the service is not deployed yet.
 
 use bytes::Bytes;
 use skep_compose::Options;

@@ -1,12 +1,14 @@
 //! Replaces the files in a bind-mounted host folder, for example in a restore, and keeps the old files.
 //!
-//! In the swarm's state, an empty volume stands for such a folder. When the swarm orders that volume's data to be
-//! replaced, the folder's files are replaced too. The methods block.
+//! The swarm tracks such a folder through a placeholder, which is an empty volume. When the swarm orders this host to
+//! replace the placeholder's data, the host replaces the folder's files too.
 //!
-//! Files that are not in use, such as the old files or the files of a pending restore, are kept in
-//! `.skep-aside-KEY/_data` next to the host folder. So one rename can put them in the folder's place. If the host
-//! folder is a mount point, it cannot be renamed. Then the unused files are kept inside the folder, and are moved one
-//! entry at a time. Each step can be repeated after a crash.
+//! A set of files that is not in use, such as the old files or the files of a pending restore, is kept in
+//! `.skep-aside-KEY/_data`, where `KEY` names the set. That directory is next to the host folder, so one rename can put
+//! the set in the folder's place. A host folder that is a mount point cannot be renamed. In that case the unused sets
+//! are kept inside the folder, and are moved one entry at a time.
+//!
+//! Each step can be repeated after a crash. All methods do blocking I/O.
 
 use std::ffi::OsString;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};

@@ -1,8 +1,9 @@
 //! Keeps an operator (a user who is limited to some stacks) from running or mounting the images of other stacks, or the
 //! files that were deployed with other stacks.
 //!
-//! An image's name proves nothing: a node accepts an image id after any name, and every user can list the ids. So the
-//! check takes the service specs as they will be stored, and asks the nodes which image each new name refers to.
+//! Checking the image's name is not enough. In `NAME@sha256:ID`, a node goes by the image id whatever the name is, and
+//! every user can list the ids. So the check looks at the service specs as they will be stored. For each image
+//! reference that the operator's stacks do not use yet, it asks the nodes which image the reference resolves to.
 
 use std::collections::{BTreeMap, BTreeSet};
 

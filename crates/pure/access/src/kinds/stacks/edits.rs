@@ -1,8 +1,9 @@
 //! Optimistic locking between users and the leader, so that neither overwrites the other's changes to a stack's
 //! services.
 //!
-//! Every change to a stack's services, by a user or by the leader, also includes the stack's own record in the store.
-//! So the later of two concurrent changes is refused, and is then computed again from the new state.
+//! Whenever a user or the leader changes a stack's services, the same batch also writes the stack's own record in the
+//! store. That write names the version of the record that the writer has read. If two batches are concurrent, the later
+//! batch names an outdated version. The store refuses that batch, and the writer computes it again from the new state.
 
 use std::collections::BTreeSet;
 

@@ -7,6 +7,16 @@
 //!     |       Comparing        v
 //!     +-----------+------ Separating
 //! ```
+//!
+//! The *home* is the node whose copy the tasks use. The other copy is the *second copy*. The phases are:
+//!
+//! - `Alone`: The home has the only valid copy, and is disconnected.
+//! - `CatchingUp`: The copies connect, and the second copy gets the data that it lacks.
+//! - `InSync`: Every synced write is in both copies.
+//! - `Growing`: Both copies are being enlarged.
+//! - `HandingOver`: The home unmounts its copy, because the volume is moving to the node of the second copy.
+//! - `Separating`: Both nodes disconnect and report the state of their disks, so that the leader can choose a copy.
+//! - `Comparing`: Neither copy is known to have all writes. The copies connect unmounted, and DRBD finds the newer one.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! The leader's end of its session with one node. It holds the stream of messages to the node.
 //!
 //! It also remembers what the node was last sent: the root CA's certificate, the public key of the CA that signs node
-//! certificates, and the key that encrypts gossip.
+//! certificates, and the key that encrypts gossip. The signing CA is the root CA itself, except while the root CA is
+//! being rotated.
 
 use skep_cluster::message::{Down, Trust, Welcome};
 use skep_cluster::transport::pack;
