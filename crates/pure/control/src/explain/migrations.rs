@@ -1,8 +1,8 @@
-//! Warns of tasks that run on a node where a global migration job has not run. A migration is a job that other services
-//! wait for.
+//! Warns of a task that runs on a node where its migration has not run.
 //!
-//! The leader starts such tasks anyway, because a migration runs only during a deploy, and a failover must not wait for
-//! the next deploy.
+//! A migration is a job that other services wait for. A global migration runs on every node, but only during a deploy.
+//! So a failover can move a task to a node that has missed the migration. The leader starts the task anyway, because a
+//! failover must not wait for the next deploy.
 
 use std::collections::BTreeSet;
 

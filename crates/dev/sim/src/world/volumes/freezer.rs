@@ -4,9 +4,8 @@
 //! Each freeze has a time limit. The host's container supervisor ends the freeze at that limit, even if the daemon is
 //! dead.
 //!
-//! The simulation makes the containers write right before and right after each freeze. If two volumes are frozen one
-//! after the other, a write therefore falls between the two freezes. So copies of two volumes show the same instant
-//! only if their freezes overlap.
+//! The simulated containers write right before and right after each freeze, to expose copies that were taken at
+//! different moments. The copies of two volumes then match only if the writers of both were frozen at the same time.
 
 use std::time::Duration;
 

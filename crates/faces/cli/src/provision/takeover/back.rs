@@ -98,7 +98,7 @@ async fn choose_transfers(run: &Run<'_>, left: &[String]) -> anyhow::Result<Vec<
     };
     let transfers = takeover::transfers(plan, &held, homes.as_ref()).map_err(anyhow::Error::msg)?;
     for (position, (host, own)) in run.planned().enumerate() {
-        // A skep that is down lists nothing. But an answer that cannot be parsed is an error.
+        // A skep that is down lists nothing. But JSON of another shape is an error.
         let containers = host.get_json("/containers/json?all=1").await.unwrap_or_default();
         let containers = parse_list("/containers/json", &containers).with_context(|| own.hostname.clone())?;
         refuse(&takeover::stranded_in_containers(own, &containers, left))?;
