@@ -170,7 +170,8 @@ type DataRow = Record<
   "Name" | "Kind" | "Stack" | "Node" | "Protection" | "Schedule" | "LastBackup" | "TriedAt" | "WouldLose" | "Note",
   string
 >;
-type BackupStatus = { Rehearsal: boolean; Data: DataRow[]; Notes: string[] };
+type BackupCheckRow = { Stack: string; PassedAt: string; Progress: string; Failure: object | null; Summary: string };
+type BackupStatus = { Rehearsal: boolean; Data: DataRow[]; Notes: string[]; Checks?: BackupCheckRow[] };
 type RunRow = { ID: string; CreatedAt: string; Jobs: JobRow[] };
 type JobRow = Record<"Kind" | "Volume" | "State" | "Progress", string> & {
   DoneBytes: number;

@@ -15,23 +15,28 @@ const MARKER: &str = "what-nobody-between-may-read";
 const VXLAN_PORT: u16 = 4789;
 const SEALED_PORT: u16 = 4790;
 
-/// `tcpdump` on a host's underlay, writing to a file.
-struct Capture {
-    file: PathBuf,
+/// `tcpdump` on a host, writing to a file.
+pub(crate) struct Capture {
+    pub(crate) file: PathBuf,
     _tcpdump: Following,
     _folder: tempfile::TempDir,
 }
 
 impl Capture {
     fn start(lab: &Lab, node: usize) -> Self {
+        Self::of(lab, node, "eth0", "not tcp port 2377")
+    }
+
+    /// `filter` is an expression of `tcpdump`.
+    pub(crate) fn of(lab: &Lab, node: usize, interface: &str, filter: &str) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let file = folder.path().join("frames.pcap");
         let mut command = Command::new(skep_e2e::skep_binary());
         command.args(["lab", "exec", "--name", lab.name(), &format!("node{node}"), "--"]);
         command
-            .args(["tcpdump", "--immediate-mode", "-Z", "root", "-i", "eth0", "-s", "0", "-U", "-w"])
+            .args(["tcpdump", "--immediate-mode", "-Z", "root", "-i", interface, "-s", "0", "-U", "-w"])
             .arg(&file)
-            .args(["not", "tcp", "port", "2377"]);
+            .arg(filter);
         command.stdin(Stdio::null());
         let tcpdump = Following::start(command);
         eventually(SOON, "tcpdump, which must be installed, listens", || file.exists());

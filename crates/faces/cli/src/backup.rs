@@ -1,6 +1,7 @@
 //! `skep backup …`: all commands about backups. Some are also available under an older name in `skep volume`,
 //! `skep swarm` or `skep backup-target`.
 
+mod check;
 mod files;
 mod recover;
 mod status;
@@ -24,6 +25,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   skep backup target set /mnt/backups --schedule @daily >recovery.key
   skep backup now
   skep backup status
+  skep backup check                                                   start the application from its backup
   skep backup restore data                                            the newest snapshot of a volume
   skep backup recover /mnt/backups --recovery-key-file recovery.key   on an empty host";
 
@@ -84,6 +86,7 @@ pub enum BackupCommand {
   skep backup restore shop_uploads --path 2026/logo.png           one file")]
     #[command(alias = "load")]
     Restore(RestoreArgs),
+    Check(check::CheckArgs),
     /// List a folder in a snapshot
     Files {
         #[command(flatten)]
@@ -114,7 +117,12 @@ impl BackupCommand {
             Self::Now(BackupArgs { volumes, give_up, .. }) => volumes.iter_mut().chain(give_up).collect(),
             Self::Ls(SnapshotsArgs { volumes, .. }) => volumes.iter_mut().collect(),
             Self::Restore(RestoreArgs { volume, .. }) => volume.iter_mut().collect(),
-            Self::Status(_) | Self::Target(_) | Self::Recover(_) | Self::EndRehearsal(_) | Self::State(_) => Vec::new(),
+            Self::Status(_)
+            | Self::Check(_)
+            | Self::Target(_)
+            | Self::Recover(_)
+            | Self::EndRehearsal(_)
+            | Self::State(_) => Vec::new(),
         }
     }
 }
@@ -142,6 +150,7 @@ pub(crate) async fn run(daemon: Daemon, command: BackupCommand) -> anyhow::Resul
         BackupCommand::Now(arguments) => backups::back_up(api, arguments).await,
         BackupCommand::Ls(arguments) => backups::list(api, arguments).await,
         BackupCommand::Restore(arguments) => backups::restore(api, arguments).await,
+        BackupCommand::Check(arguments) => arguments.run(api).await,
         BackupCommand::Files { place, list } => place.list(api, &list).await,
         BackupCommand::Cat(place) => place.print(api).await,
         BackupCommand::Cancel { volume } => volume::cancel(api, &volume).await.map(|ended| consent::explain(&ended)),

@@ -41,7 +41,8 @@ use skep_model::monitoring::overview::{StackDetail, Tone};
 
 use self::change::explain_old_daemon;
 pub(crate) use self::change::warn;
-use self::choice::{StackChoice, StackName};
+pub(crate) use self::choice::StackChoice;
+use self::choice::StackName;
 use self::deploy::{ConfigFlags, DeployFlags, PlanFlags};
 pub(crate) use self::deploy::{DEPLOY_ABOUT, DEPLOY_EXAMPLES, Deploy};
 pub(crate) use self::flags::WaitFlags;

@@ -22,6 +22,8 @@ pub(crate) fn start(state: &ServerState) {
             .clone()
             .run_until_cancelled_owned(skep_observer::visit_sites(state.observer().clone(), calls(state))),
     );
+    let measuring = skep_observer::measure_room(state.observer().clone(), calls(state));
+    tokio::spawn(state.stop().clone().run_until_cancelled_owned(measuring));
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_observer::send_heartbeats(state.node().clone())));
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_observer::keep_run_output(state.node().clone())));
     let caller = state.clone();

@@ -129,6 +129,7 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::StoreLogin(login) => registries::log_in(request, login),
         Intent::RemoveLogin { stack, registry } => registries::log_out(request, stack, registry),
         Intent::Chore(requested) => stacks::chores::admit(request, requested),
+        Intent::CheckBackup { stack, requested } => stacks::sealed::requests::check_backup(request, stack, requested),
         Intent::RunOnce { stack, requested } => stacks::one_off::create(request, stack, requested),
         Intent::RenewRun { reference, starts } => stacks::one_off::renew(request, reference, *starts),
         Intent::CreateNetwork { spec, default_options } => networks::create(request, spec, default_options),
@@ -216,6 +217,7 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::StoreLogin(_)
         | Intent::RemoveLogin { .. }
         | Intent::Chore(_)
+        | Intent::CheckBackup { .. }
         | Intent::RunOnce { .. }
         | Intent::RenewRun { .. }
         | Intent::CompleteTransfer { .. }

@@ -83,6 +83,7 @@ pub enum Intent {
     /// `stack` is empty for a login of the whole swarm.
     RemoveLogin { stack: String, registry: String },
     Chore(ChoreRequest),
+    CheckBackup { stack: String, requested: skep_model::deploys::stack::sealed::BackupCheckRequest },
     RunOnce { stack: String, requested: Box<RunRequest> },
     /// The client of a one-off run is still there. With `starts`, it has attached.
     RenewRun { reference: String, starts: bool },
@@ -260,6 +261,8 @@ pub struct Deployment {
     pub run: Option<RunRequest>,
     /// True for a new commit of a followed branch. Stopped services then start only if it changes the stack.
     pub is_followed: bool,
+    /// Whether the release is tried on a sealed copy first. With `None`, the labels of the services decide.
+    pub tries: Option<bool>,
     pub consent: Consent,
 }
 
@@ -285,6 +288,7 @@ impl Deployment {
             requested,
             with_old_variables: None,
             is_followed: false,
+            tries: None,
             origin: Origin::Files,
             author: author.to_owned(),
             pull: false,

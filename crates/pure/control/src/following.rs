@@ -182,6 +182,7 @@ mod tests {
             };
             ended.insert(number, Ended { at: Timestamp::ZERO, outcome });
             let revision = Revision {
+                is_tried: false,
                 data_step: Default::default(),
                 stack: "shop".into(),
                 number,

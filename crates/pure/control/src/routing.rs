@@ -55,6 +55,11 @@ pub struct Routing {
     config: OnceLock<Arc<Config>>,
 }
 
+/// Returns the network on which the leader reaches a service of a sealed copy.
+pub(crate) fn network_for_checks(view: &View, spec: &ServiceSpec) -> Option<NetworkId> {
+    overlays(view, spec).next().map(|network| network.id.clone())
+}
+
 impl Routing {
     /// Returns the routing of a view, which is computed once for all its readers.
     pub fn of(view: &View) -> Arc<Self> {
@@ -88,6 +93,9 @@ impl Routing {
         routing.networks.extend(calls.routed.values().filter_map(|routed| routed.network.clone()));
         routing.services.extend(calls.routed);
         routing.pods = calls.pods;
+        // The leader needs an address on the networks of a sealed copy, to check its pages.
+        let sealed = view.sealed_copies().flat_map(|(copy, _)| view.services_of(copy));
+        routing.networks.extend(sealed.filter_map(|service| network_for_checks(view, &service.spec)));
         routing
     }
 

@@ -292,6 +292,13 @@ pub const ALL: &[Label] = &[
         "Time after which an update's new task that does not run counts as failed",
     ),
     by_user(
+        "skep.try",
+        Object::Service,
+        "`always`, `skip`",
+        "With `always`, each release of the service's stack is first tried on a [sealed copy](deploys.md#sealed-copies). \
+         With `skip`, sealed copies do not have this service",
+    ),
+    by_user(
         "skep.cron",
         Object::Service,
         "a schedule such as `30 2 * * *`, `@daily` or `@every 6h`; or `off`",

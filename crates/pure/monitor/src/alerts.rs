@@ -180,7 +180,8 @@ pub fn missing_certificates(names: Vec<(String, Option<String>)>) -> Problems {
     problems.collect()
 }
 
-/// Returns what keeps the whole swarm from coming back: it is a rehearsal, or an image is in no backup.
+/// Returns what keeps the swarm from coming back: it is a rehearsal, an image is in no backup, or a stack did not start
+/// from its backup.
 pub fn gaps_in_backups(view: &View) -> Problems {
     let state = view.backup_history(TargetSlot::First, SWARM_STATE).and_then(|history| history.last_good.as_ref());
     let image = state.and_then(|state| state.details.unsaved_images.first_key_value());
@@ -189,7 +190,7 @@ pub fn gaps_in_backups(view: &View) -> Problems {
     });
     let rehearsal =
         view.is_rehearsal().then(|| ("rehearsal/swarm".to_owned(), crate::protection::REHEARSAL.to_owned()));
-    image.into_iter().chain(rehearsal).collect()
+    image.into_iter().chain(rehearsal).chain(crate::sealed_copies::failed_checks(view)).collect()
 }
 
 /// Returns the problems of this manager's loops.

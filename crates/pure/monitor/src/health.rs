@@ -124,6 +124,7 @@ fn fate(stack: &Stored<'_, Stack>, number: u64) -> (HealthState, Tone, &'static 
         (None, Some(Phase::Fetching)) => {
             (HealthState::Deploying, Tone::Busy, "waits for the nodes to fetch its images")
         }
+        (None, Some(Phase::Trying)) => (HealthState::Deploying, Tone::Busy, "is being tried on a sealed copy"),
         (None, Some(Phase::Closing)) => {
             (HealthState::Deploying, Tone::Busy, "closes its database to clients, for the dump")
         }

@@ -30,6 +30,7 @@ mod rows;
 pub mod runs;
 pub mod sampling;
 mod saturation;
+pub mod sealed_copies;
 pub mod search;
 pub mod sentences;
 mod services;

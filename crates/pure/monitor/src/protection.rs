@@ -51,7 +51,7 @@ pub fn status(view: &View, now: Timestamp) -> BackupStatus {
             target.map(|it| format!("The keys for {} cannot delete, so all its snapshots stay.", it.spec.target)),
         );
     }
-    BackupStatus { rehearsal: view.is_rehearsal(), data, notes }
+    BackupStatus { rehearsal: view.is_rehearsal(), data, notes, checks: crate::sealed_copies::checks(view, now) }
 }
 
 fn unsaved(name: &str, kind: DataKind, note: String) -> DataRow {

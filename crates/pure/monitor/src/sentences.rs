@@ -150,6 +150,8 @@ pub fn audit(who: &str, what: &str, id: &str, name: &str) -> String {
         "other" => "made a change that has no name of its own".to_owned(),
         "previews.enable" => format!("set up the previews of {name}"),
         "previews.disable" => format!("switched the previews of {name} off"),
+        "stack.check" => format!("started a check of the backup of the stack {name}"),
+        "stack.check-schedule" => format!("changed the schedule of the backup checks of the stack {name}"),
         "stack.follow" => format!("made the stack {name} follow a branch"),
         "stack.unfollow" => format!("made the stack {name} stop following its branch"),
         _ => match past(verb) {

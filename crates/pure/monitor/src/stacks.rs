@@ -139,8 +139,7 @@ fn row(view: &View, name: &str, members: &[&Member<'_>]) -> StackRow {
         git,
         preview_of: view
             .get::<Preview>(name)
-            .and(split(name))
-            .map(|(production, _)| production.to_owned())
+            .and_then(|preview| preview.spec.sealed_copy_of.clone().or_else(|| Some(split(name)?.0.to_owned())))
             .unwrap_or_default(),
     }
 }

@@ -31,7 +31,26 @@ impl PreviewName<'_> {
 impl View {
     pub fn as_preview<'a>(&'a self, stack: &'a str) -> Option<PreviewName<'a>> {
         let (production, name) = split(stack)?;
+        if let Some(production) = self.sealed_copy_of(stack) {
+            return Some(PreviewName { stack, production, name, rules: PreviewRules::of_sealed_copies() });
+        }
         Some(PreviewName { stack, production, name, rules: self.get::<PreviewRules>(production)?.spec })
+    }
+
+    /// Returns the stack of which this one is a sealed copy. Such a copy also counts as a preview.
+    pub fn sealed_copy_of(&self, stack: &str) -> Option<&str> {
+        self.get::<Preview>(stack)?.spec.sealed_copy_of.as_deref()
+    }
+
+    /// Returns each sealed copy's stack with the stack that it is a copy of.
+    pub fn sealed_copies(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.all::<Preview>().filter_map(|copy| Some((copy.name, copy.spec.sealed_copy_of.as_deref()?)))
+    }
+
+    /// Returns the service in production of which this one is a sealed copy.
+    pub fn original_of(&self, spec: &ServiceSpec) -> Option<&Service> {
+        let production = self.sealed_copy_of(spec.labels.get(STACK_LABEL)?)?;
+        self.services_of(production).find(|other| other.spec.short_name() == spec.short_name()).map(AsRef::as_ref)
     }
 
     pub fn preview_with<'a>(&'a self, spec: &'a ServiceSpec) -> Option<PreviewName<'a>> {
@@ -43,8 +62,10 @@ impl View {
         self.as_preview(stack).map_or(stack, |preview| preview.production)
     }
 
+    /// Leaves out sealed copies.
     pub fn previews_of<'a>(&'a self, production: &'a str) -> impl Iterator<Item = Stored<'a, Preview>> {
-        self.all::<Preview>().filter(move |preview| split(preview.name).is_some_and(|(of, _)| of == production))
+        let previews = self.all::<Preview>().filter(|preview| preview.spec.sealed_copy_of.is_none());
+        previews.filter(move |preview| split(preview.name).is_some_and(|(of, _)| of == production))
     }
 
     /// Whether the service is stopped or starting because its preview was idle.
@@ -54,8 +75,12 @@ impl View {
             && preview().is_some_and(|preview| preview.status.contains(&service.id))
     }
 
-    /// The operators of `shop` and of `shop--all` also have the previews of `shop`.
+    /// The operators of `shop` and of `shop--all` also have the previews of `shop`. A sealed copy has production's
+    /// secrets, so only the operators of `shop` have it.
     pub fn role_has_stack(&self, role: &Role, stack: &str) -> bool {
+        if let Some(production) = self.sealed_copy_of(stack) {
+            return role.may_change(production);
+        }
         let production = self.as_preview(stack).map(|preview| preview.production);
         role.may_change(stack)
             || production.is_some_and(|of| role.may_change(of) || role.may_change(&stack_name(of, ALL)))

@@ -11,6 +11,7 @@
 
 mod alerts;
 mod commands;
+mod free_room;
 mod heartbeat;
 mod hosts;
 mod logs;
@@ -27,6 +28,7 @@ use skep_boxed::boxed;
 
 pub use alerts::send_alerts;
 pub use commands::{Execute, run_commands};
+pub use free_room::measure_room;
 pub use observer::{Observer, seconds};
 pub use run_output::keep_run_output;
 pub use sampler::{HISTORY_PATH, SAMPLE_PATH, sample, take_samples};

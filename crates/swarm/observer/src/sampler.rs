@@ -54,13 +54,13 @@ async fn round(observer: &Observer, fetch: &Call, sampler: &mut Sampler) {
     let own = observer.node.info().node_id;
     let manager = view.as_ref().zip(own.as_ref());
     match (sampler.round(manager, skep_os::clock::since_boot()), manager) {
-        (Round::Ask(file, questions), Some((view, own))) => {
+        (Round::Ask(file, questions), Some((view, _))) => {
             match file {
                 Some(FileStep::Load) => load(observer).await,
                 Some(FileStep::Save) => save(observer).await,
                 None => {}
             }
-            let asked = futures_util::stream::iter(questions).map(|question| ask(observer, fetch, view, own, question));
+            let asked = futures_util::stream::iter(questions).map(|question| ask(observer, fetch, view, question));
             let answering: BTreeSet<NodeId> =
                 asked.buffer_unordered(PARALLEL_NODES).filter_map(std::future::ready).collect().await;
             sampler.answered(answering);
@@ -73,17 +73,22 @@ async fn round(observer: &Observer, fetch: &Call, sampler: &mut Sampler) {
 }
 
 /// Returns the node's id if it has answered.
-async fn ask(observer: &Observer, fetch: &Call, view: &View, own: &NodeId, question: Question) -> Option<NodeId> {
+async fn ask(observer: &Observer, fetch: &Call, view: &View, question: Question) -> Option<NodeId> {
     let Question { node_id, wants_history } = question;
-    let sample = match node_id == *own {
-        true => sample(observer).await,
-        false => serde_json::from_slice(&fetch(HostCall::new(&node_id, SAMPLE_PATH)).await.ok()?).ok()?,
-    };
+    let sample = sample_of(observer, fetch, &node_id).await?;
     locked(&observer.metrics).add(view, &node_id, &sample, seconds());
     if wants_history {
         merge(observer, fetch(HostCall::new(&node_id, HISTORY_PATH)).await.ok()?);
     }
     Some(node_id)
+}
+
+/// Measures any node. Returns `None` if the node does not answer.
+pub(crate) async fn sample_of(observer: &Observer, fetch: &Call, node_id: &NodeId) -> Option<Sample> {
+    if observer.node.info().node_id.as_ref() == Some(node_id) {
+        return Some(sample(observer).await);
+    }
+    serde_json::from_slice(&fetch(HostCall::new(node_id, SAMPLE_PATH)).await.ok()?).ok()
 }
 
 /// Measures this host.

@@ -10,6 +10,7 @@ mod owners;
 mod policies;
 mod releases;
 mod schedules;
+mod sealed_copies;
 mod servers;
 mod stacks;
 pub(crate) mod swarm;

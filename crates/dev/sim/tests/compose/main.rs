@@ -8,6 +8,7 @@ mod data;
 mod faults;
 mod lives;
 mod releases;
+mod sealed_copies;
 mod swarm;
 mod watched;
 mod website;

@@ -13,6 +13,7 @@ use skep_access::{
 };
 use skep_compose::{MemoryFiles, Options};
 use skep_control::dispatch::Assigner;
+use skep_control::stacks::sealed;
 use skep_control::{Ctx, Decision, Dirty, IdSource, SeededIds, Timers, membership, tick};
 use skep_kube::json::Json;
 use skep_kube::verbs::{Request, Validation, Verb, decide};
@@ -22,6 +23,7 @@ use skep_model::data::volume::search::{SearchOutcome, answer};
 use skep_model::data::volume::{Duty, HostVolumes, LocalVolume};
 use skep_model::deploys::stack::plan::StackPlan;
 use skep_model::deploys::stack::{Outcome, Stack};
+use skep_model::monitoring::usage::{Sample, Usage};
 use skep_model::nodes::cluster::Cluster;
 use skep_model::nodes::inventory::Inventory;
 use skep_model::nodes::node::{Availability, NodeDescription, Role};
@@ -47,6 +49,8 @@ pub(crate) struct Swarm {
     pub(crate) failing_node: Option<NodeId>,
     /// New tasks never pass their health check.
     pub(crate) stays_starting: bool,
+    /// The memory in use on each node, as the leader measures it for a sealed copy.
+    pub(crate) used_memory: u64,
     /// `--monitor` of the deploys.
     pub(crate) monitor: Option<Duration>,
     /// Allocations in the decisions so far.
@@ -73,6 +77,7 @@ impl Swarm {
             now,
             failing_node: None,
             stays_starting: false,
+            used_memory: 0,
             monitor: None,
             leaders_allocations: 0,
         };
@@ -343,6 +348,11 @@ impl Swarm {
                 is_due.then(|| TaskReport { task_id: task.id.clone(), status })
             }));
             changes.extend((!reports.is_empty()).then_some(Change::SetTaskStatus(reports)));
+        }
+        let sample =
+            Sample { host: Usage { memory: self.used_memory as f64, ..Usage::default() }, ..Sample::default() };
+        if sealed::awaiting_measurement(&view).is_some() {
+            changes.extend(sealed::measured(&view, &view.nodes().map(|it| (it.id.clone(), sample.clone())).collect()));
         }
         self.commit(changes);
     }

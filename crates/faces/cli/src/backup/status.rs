@@ -39,7 +39,8 @@ pub(super) async fn print(api: &Api, list: &List) -> anyhow::Result<()> {
         by_note.entry(&row.note).or_default().push(&row.name);
     }
     let of_rows = by_note.into_iter().map(|(note, names)| format!("{}: {note}", names.join(", ")));
-    for note in of_rows.chain(status.notes.clone()).filter(|_| list.is_for_people()) {
+    let of_checks = status.checks.iter().map(|check| format!("Stack {}: {}", check.stack, check.summary));
+    for note in of_rows.chain(of_checks).chain(status.notes.clone()).filter(|_| list.is_for_people()) {
         eprintln!("\n{}", plain(&note));
     }
     crate::recovery_copy::warn_if_outdated(api).await;

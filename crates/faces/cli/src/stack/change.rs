@@ -96,6 +96,10 @@ impl Change {
             !self.replaces_data || !plan.data.changes.is_empty(),
             "the manager's release of skep cannot roll data back: upgrade the swarm first"
         );
+        anyhow::ensure!(
+            plan.revision == 0 || plan.data.is_tried || !self.parameters.contains(&("try", "1".to_owned())),
+            "the manager's release of skep cannot try a release on a copy: upgrade the swarm first"
+        );
         Ok(plan)
     }
 

@@ -17,7 +17,7 @@ use crate::system::to_slashes;
 /// The flags of `docker compose` that decide the project's name.
 #[derive(Args, Clone, Default)]
 #[command(next_help_heading = "Project")]
-pub(super) struct StackChoice {
+pub(crate) struct StackChoice {
     /// Name of the stack [default: that of the project in this folder]
     #[arg(short, long = "stack", alias = "project-name", value_name = "NAME", value_parser = project_name)]
     #[arg(add = complete::deployed_stacks())]
@@ -43,7 +43,7 @@ fn project_name(text: &str) -> anyhow::Result<String> {
 }
 
 impl StackChoice {
-    pub(super) fn name(&self) -> anyhow::Result<String> {
+    pub(crate) fn name(&self) -> anyhow::Result<String> {
         let stack = self.project_name.clone().map_or_else(|| name_of_project(&self.options()?), Ok)?;
         Ok(self.preview.as_ref().map(|name| stack_name(&stack, name)).unwrap_or(stack))
     }

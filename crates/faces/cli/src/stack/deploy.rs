@@ -32,6 +32,7 @@ pub(crate) const DEPLOY_EXAMPLES: &str = "\
 Examples:
   skep deploy                                            the project in this folder
   skep deploy --dry-run                                  only show what would change
+  skep deploy --try                                      first on a sealed copy with production's data
   skep deploy web                                        one service, with those that it depends on
   skep deploy --preview fix-cart                         a disposable copy with its own domain and data
   skep deploy --scale web=3                              with three replicas of web
@@ -81,6 +82,12 @@ pub struct DeployFlags {
     /// Take no backup of the protected volumes before a migration or a new image, only afterwards
     #[arg(long)]
     no_backup: bool,
+    /// Run the release on a sealed copy with production's data first, and deploy it only if it comes up there
+    #[arg(long = "try", conflicts_with_all = ["preview", "watch"])]
+    tries: bool,
+    /// Do without the try that the label skep.try=always asks for
+    #[arg(long, conflicts_with = "tries")]
+    no_try: bool,
     /// Do not ask before a database's data is moved to a new major version
     #[arg(short, long)]
     yes: bool,
@@ -141,6 +148,7 @@ pub(super) async fn deploy(api: &Api, flags: &DeployFlags) -> anyhow::Result<u8>
     let builds = flags.build || !flags.dry_run;
     let mut change = Box::pin(read(api, &flags.input, &flags.follow, builds, Form::of(flags.wait))).await?;
     change.parameters.extend(flags.yes.then(|| ("yes", "1".to_owned())));
+    change.parameters.extend((flags.tries || flags.no_try).then(|| ("try", u8::from(flags.tries).to_string())));
     change.parameters.extend(flags.no_backup.then(|| ("no-backup", "1".to_owned())));
     change.parameters.extend(flags.rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
     if flags.dry_run {

@@ -25,7 +25,9 @@ pub(super) fn plan(plan: &StackPlan) -> Vec<Line> {
 
 pub(super) fn data(plan: &DataPlan) -> Vec<Line> {
     let changes = plan.changes.iter().map(|sentence| Line::new(Tone::Warning, "  ! data    ", sentence));
-    changes.chain(plan.notes.iter().map(|sentence| Line::text(&format!("  = data    {sentence}")))).collect()
+    let notes = plan.notes.iter().map(|sentence| Line::text(&format!("  = data    {sentence}")));
+    let tried = plan.is_tried.then(|| Line::text("  The release is first tried on a sealed copy of the stack."));
+    changes.chain(notes).chain(tried).collect()
 }
 
 pub(super) fn services(plans: &[ServicePlan]) -> Vec<Line> {
@@ -107,7 +109,7 @@ pub(super) fn short_digests(text: &str) -> &str {
     }
 }
 
-pub(super) fn failure(report: &FailureReport) -> Vec<Line> {
+pub(crate) fn failure(report: &FailureReport) -> Vec<Line> {
     let mut lines = vec![Line::default(), Line::new(Tone::Bad, "Cause: ", &report.reason)];
     for finding in &report.findings {
         lines.extend(finding.says.lines().map(|line| Line::text(&format!("  {line}"))));

@@ -65,6 +65,9 @@ export function Protection({ trigger }) {
   const rows = data?.Data.map((row, id) => ({ ...row, id }));
   return [
     data?.Notes.map((note) => html`<p class="note">${prose(note)}</p>`),
+    data?.Checks?.map(
+      ({ Stack, Summary, Failure }) => html`<p class=${Failure ? "note" : "dim"}>Stack ${Stack}: ${prose(Summary)}</p>`,
+    ),
     data?.Rehearsal && isAdmin() && action("End the rehearsal", "of this swarm", preview, () => post(END_REHEARSAL)),
     table("data", { data: rows, error }, columns, isOperator() ? policyAction : undefined),
   ];

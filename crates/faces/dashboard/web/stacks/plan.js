@@ -91,6 +91,7 @@ export function confirmPlan({ stack, verb, plan, deploy, title = `${verb} ${stac
     <p class="dim">${plan.Revision ? `This makes revision ${plan.Revision}.` : "Nothing would change."}</p>
     ${plan.Data.Changes.map((change) => html`<p class="note">${prose(change)}</p>`)}
     ${plan.Data.Notes.map((note) => html`<p class="dim">${prose(note)}</p>`)}
+    ${plan.Data.IsTried && html`<p class="dim">The release is first tried on a sealed copy of the stack.</p>`}
     ${plan.Warnings.map((warning) => html`<p class="note">${prose(warning)}</p>`)}
     ${servicePlans(plan.Services)}
     ${plan.Others.length > 0 && html`<div class="stack tight">${plan.Others.map((text) => html`<p>${text}</p>`)}</div>`}`;

@@ -130,7 +130,11 @@ function Data({ stack, detail }) {
   const [oldest] = alike.map((row) => row.LastBackup).sort();
   const note = noTarget || (worst.Note && prose(worst.Note));
   const lastBackup = oldest && ["Last backup ", when(oldest)];
-  return card("Data", tone, answer, firstNames(names), lastBackup, note, unlisted && ["Not checked: ", unlisted]);
+  const check = data.Checks?.find((row) => row.Stack === stack.Name);
+  if (check?.Failure) return card("Data", "bad", "Did not start from its backup", prose(check.Summary), lastBackup);
+  const started = check?.PassedAt && ["Started from its backup ", when(check.PassedAt)];
+  const notChecked = unlisted && ["Not checked: ", unlisted];
+  return card("Data", tone, answer, firstNames(names), lastBackup, started, note, notChecked);
 }
 
 /** @param {{ stack: StackRow, detail?: StackDetail, hidesReason: boolean, isOverview: boolean }} props */

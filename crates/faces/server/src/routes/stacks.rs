@@ -1,5 +1,6 @@
 //! API routes that describe stacks, and deploy, roll back and remove them. Docker has no such routes.
 
+mod backup_checks;
 mod catalogue;
 mod chores;
 mod deploy;
@@ -67,6 +68,7 @@ pub(crate) fn routes() -> Vec<Route> {
         own,
         deploy::routes(),
         catalogue::routes(),
+        backup_checks::routes(),
         chores::routes(),
         progress::routes(),
         git::routes(),

@@ -66,6 +66,10 @@ fn remove_stack(plan: &mut Plan, view: &View, stack: &str) {
     if plan.len() > planned || ending.any(|task| is_own(&task.service_labels) && !view.is_lost(task)) {
         return;
     }
+    // A sealed copy uses the stack's secrets and configs.
+    if view.sealed_copies().any(|(copy, production)| production == stack && view.get::<Stack>(copy).is_some()) {
+        return;
+    }
     // The store refuses to remove what another service uses. A secret with a label of skep's is the proxy's.
     let is_removable = |labels: &Labels| is_own(labels) && !labels.keys().any(|key| key.starts_with("skep."));
     for network in view.networks().filter(|network| is_own(&network.spec.labels)) {
@@ -132,12 +136,17 @@ pub(super) fn remove_previews(plan: &mut Plan, view: &View) {
         if is_restoring || volumes.iter().any(|volume| volume.status.moving.is_some()) {
             continue;
         }
-        expire_earlier_previews(plan, view, stack);
+        // Nobody has written anything of value to a sealed copy.
+        let is_sealed = view.sealed_copy_of(stack).is_some();
+        let kept_for = if is_sealed { Duration::ZERO } else { PREVIEW_DATA_KEPT };
+        if !is_sealed {
+            expire_earlier_previews(plan, view, stack);
+        }
         for volume in volumes.iter().filter(|volume| volume.status.home.node().is_some()) {
             let mut status = volume.status.clone();
             status.forget();
             status.spent = volume.status.data_as_spent(volume.spec, plan.now());
-            status.spent.iter_mut().for_each(|copy| copy.kept_until = Some(plan.now().plus(PREVIEW_DATA_KEPT)));
+            status.spent.iter_mut().for_each(|copy| copy.kept_until = Some(plan.now().plus(kept_for)));
             status.spent.extend(volume.status.spent.iter().cloned());
             plan.push(view.put(volume.with_status(status)));
         }

@@ -15,7 +15,8 @@
 //! the writes of the previous leader, and no migration job runs twice.
 //!
 //! The modules `apply` and `rollback` decide the order of the services, `health` judges the tasks, and `write` changes
-//! a service. `data` has the backup or the restore that may come between `Fetching` and `Applying`.
+//! a service. `data` has the backup or the restore that may come between `Fetching` and `Applying`. Before that,
+//! [`sealed`] may try the revision on a copy of the stack.
 
 mod apply;
 mod conversion;
@@ -28,6 +29,7 @@ mod lookup;
 mod progress;
 mod proof;
 mod rollback;
+pub mod sealed;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -76,6 +78,9 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
         } else if may_have_leftovers {
             plan.part(part(), |plan| leftovers::remove(plan, &view, &stack));
         }
+    }
+    if !view.is_recovering() {
+        plan.part(Part::Step("the sealed copies"), |plan| sealed::reconcile(plan, &view, ids));
     }
     if may_have_leftovers {
         plan.part(Part::Step("the removed previews"), |plan| leftovers::remove_previews(plan, &view));
@@ -141,19 +146,21 @@ fn step(
 ) {
     let Some(rollout) = &mut status.rollout else { return };
     let prepared = match &rollout.phase {
-        Phase::Fetching => {
-            fetch(plan, view, wanted, rollout.since).or_else(|| data::begin(plan, view, wanted, rollout, ids))
-        }
+        Phase::Fetching => fetch(plan, view, wanted, rollout.since)
+            .or_else(|| sealed::begin_try(plan, view, wanted, rollout))
+            .or_else(|| data::begin(plan, view, wanted, rollout, ids)),
+        Phase::Trying => sealed::await_try(view, wanted).or_else(|| data::begin(plan, view, wanted, rollout, ids)),
         Phase::Closing => data::begin(plan, view, wanted, rollout, ids),
         Phase::BackingUp(run) | Phase::Restoring(run) => data::follow(plan, view, wanted, &run.clone(), rollout, ids),
         Phase::Applying | Phase::TakingBack { .. } => None,
     };
     let next = match rollout.phase.clone() {
-        Phase::Fetching | Phase::Closing | Phase::BackingUp(_) | Phase::Restoring(_) => prepared.unwrap_or_else(|| {
-            *rollout = enter(wanted.number, Phase::Applying, plan.now());
+        Phase::Fetching | Phase::Trying | Phase::Closing | Phase::BackingUp(_) | Phase::Restoring(_) => prepared
+            .unwrap_or_else(|| {
+                *rollout = enter(wanted.number, Phase::Applying, plan.now());
 
-            apply::step(plan, view, dirty, wanted, rollout, ids)
-        }),
+                apply::step(plan, view, dirty, wanted, rollout, ids)
+            }),
         Phase::Applying => apply::step(plan, view, dirty, wanted, rollout, ids),
         Phase::TakingBack { to, failure } => rollback::step(plan, view, wanted, to, &failure, rollout, ids),
     };

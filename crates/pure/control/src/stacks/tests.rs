@@ -91,6 +91,7 @@ fn admitted(view: &View, content: Content, takes_back_writers: bool) -> Vec<Chan
     let stack = Stack { wanted: number, is_edited: false, is_removed: false };
     let (origin, author, source) = (Origin::Files, "root".to_owned(), Source::default());
     let revision = Revision {
+        is_tried: false,
         data_step: Default::default(),
         stack: STACK.into(),
         number,

@@ -280,9 +280,12 @@ impl Visitor {
     }
 }
 
-/// A service that takes domains must serve the pages that their owner does.
+/// A service that takes domains must serve the pages that their owner does, and a sealed copy those of its original.
 fn last_verdict(view: &View, service: &Service) -> SiteVerdict {
     let mut verdict = view.verdict(&service.id).cloned().unwrap_or_default();
+    if let Some(of_original) = view.original_of(&service.spec).and_then(|original| view.verdict(&original.id)) {
+        verdict.pages.clone_from(&of_original.pages);
+    }
     if let Some(of_giver) = crate::routing::takings::awaited_giver(view, service).and_then(|giver| view.verdict(&giver))
     {
         verdict.pages.clone_from(&of_giver.pages);

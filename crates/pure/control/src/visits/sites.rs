@@ -17,7 +17,7 @@ use skep_store::View;
 use crate::census::is_visited;
 use crate::explain::probes::Target;
 use crate::pod_network::Services;
-use crate::routing::{Routing, takings};
+use crate::routing::{Routing, network_for_checks, takings};
 
 /// Limit of the ports of one task that get requests.
 const MAX_PAGES: usize = 4;
@@ -128,8 +128,24 @@ impl Sites {
                 let later = later.get_or_insert_with(|| Self::find(view, &Routing::after_takings(view)));
                 sites.by_service.extend(later.by_service.remove_entry(&taking.taker));
             }
+            for service in view.sealed_copies().flat_map(|(copy, _)| view.services_of(copy)) {
+                let site = sites.of_sealed_copy(view, service);
+                sites.by_service.extend(site.map(|site| (service.id.clone(), site)));
+            }
             sites
         })
+    }
+
+    /// A service of a sealed copy has no routes and no ports. It is asked for what its original serves in production.
+    fn of_sealed_copy(&self, view: &View, service: &Service) -> Option<Site> {
+        let original = view.original_of(&service.spec).filter(|_| is_visited(view, service))?;
+        let site = self.by_service.get(&original.id)?;
+        let mut routed = site.routed.clone();
+        for port in view.verdict(&original.id).into_iter().flat_map(|verdict| verdict.needed_ports(original)) {
+            routed.entry(port).or_default();
+        }
+        let network = network_for_checks(view, &service.spec);
+        (!routed.is_empty()).then(|| Site { routed, implied_port: site.implied_port, network, ..Site::default() })
     }
 
     fn find(view: &View, routing: &Routing) -> Self {

@@ -17,6 +17,7 @@ pub mod previews;
 pub mod request;
 mod revision;
 mod rollout;
+pub mod sealed;
 pub mod tree;
 pub mod variables;
 

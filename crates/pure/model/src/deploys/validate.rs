@@ -234,6 +234,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
         ));
     }
     update_deadline(&spec.labels)?;
+    crate::deploys::stack::sealed::TryLabel::read(&spec.labels)?;
     task(&spec.task)?;
     crate::services::pod::labels::PodLabels::read(&spec.labels)?;
     crate::services::extras::check::service(spec)?;

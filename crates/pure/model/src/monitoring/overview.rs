@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::automation::{AutomationDetail, AutomationRow, DecisionRow, QuotaAmounts, QuotaRow, ScheduledRunRow};
 pub use self::backups::{
-    BackupRow, BackupStatus, DataRow, FailedBackup, JobRow, RecoveryRow, RunRow, SnapshotFile, SnapshotRow, TargetRow,
+    BackupCheckRow, BackupRow, BackupStatus, DataRow, FailedBackup, JobRow, RecoveryRow, RunRow, SnapshotFile,
+    SnapshotRow, TargetRow,
 };
 pub use self::stacks::{
     BlobRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, PreviewList, PreviewRow,

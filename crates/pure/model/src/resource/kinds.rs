@@ -14,6 +14,7 @@ use crate::deploys::automation::AutomationRecord;
 use crate::deploys::stack::chores::{OneOffRun, PulledTags, ServiceStop};
 use crate::deploys::stack::git::{GitSource, GitStatus};
 use crate::deploys::stack::previews::{LeftOutBranches, Preview, PreviewRules, Sleepers};
+use crate::deploys::stack::sealed::{BackupCheck, CheckHistory, CopyProgress, SealedCopy};
 use crate::deploys::stack::variables::KeptVariables;
 use crate::deploys::stack::{Revision, Stack, StackStatus};
 use crate::kubernetes::Document;
@@ -147,6 +148,8 @@ kinds! {
     "preview-rules": spec PreviewRules, status LeftOutBranches, format 3;
     "preview": spec Preview, status Sleepers, format 3;
     "signals": spec Signals, status (), format 4;
+    "sealed-copy": spec SealedCopy, status CopyProgress, format 4;
+    "backup-check": spec BackupCheck, status CheckHistory, format 4;
 }
 
 impl crate::data::backup::TargetSlot {

@@ -9,6 +9,7 @@ use skep_control::stacks::{ServiceProgress, Step, is_healthy, stopping_tasks};
 use skep_model::data::backup::ReleaseBackup;
 use skep_model::data::volume::mounts;
 use skep_model::deploys::automation::canary::Canary;
+use skep_model::deploys::stack::sealed::{CopyStage, SealedCopy};
 use skep_model::deploys::stack::{Content, DataStep, Outcome, Phase, Revision, Stack};
 use skep_model::deploys::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_model::monitoring::explain::{Finding, Topic};
@@ -16,6 +17,7 @@ use skep_model::monitoring::overview::{
     DeployEnd, DeployPhase, DeployProgress, DeployStep, FailureReport, HealthState, ProgressRow, Tone,
 };
 use skep_model::monitoring::verdict::{FaultSeverity, FaultSource, ProofState, ReleaseProof};
+use skep_model::resource::Stored;
 use skep_model::services::service::Service;
 use skep_model::services::storage::{COPIED_ONCE, WEB_ROOT};
 use skep_model::time::in_words;
@@ -25,6 +27,7 @@ use skep_store::View;
 use super::{depths, revision, service_named};
 use crate::health::{failure_of, health, of_watched_revision, stopped};
 use crate::rows::hostname;
+use crate::sealed_copies;
 use crate::services::{last_failure, service_row};
 
 /// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
@@ -46,6 +49,11 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
     };
     let mut state = of_watched_revision(&stack, number);
     let rollout = stack.status.rollout.as_ref().filter(|rollout| rollout.revision == number);
+    let copy = sealed_copies::of_revision(view, name, number);
+    let has_failed_on_copy = copy.as_ref().and_then(|copy| copy.status.end()).is_some_and(|end| end.failure.is_some());
+    if has_failed_on_copy && matches!(state.state, HealthState::RolledBack | HealthState::RollingBack) {
+        state.summary = format!("Revision {number} of {name} did not pass its try. Production was not touched.");
+    }
     let outcome = match stack.status.ended.get(&number) {
         Some(ended) => &ended.outcome,
         None if rollout.is_none() && number != stack.spec.wanted => &Outcome::Superseded,
@@ -53,6 +61,7 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
             let phase = match rollout.map(|rollout| &rollout.phase) {
                 None => DeployPhase::Waiting,
                 Some(Phase::Fetching) => DeployPhase::Fetching,
+                Some(Phase::Trying) => return of_try(view, number, copy.as_ref(), now),
                 Some(Phase::BackingUp(_)) if matches!(kept.spec.data_step, DataStep::Convert(_)) => {
                     DeployPhase::Dumping
                 }
@@ -66,7 +75,10 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
                 Some(Phase::TakingBack { .. }) => DeployPhase::TakingBack,
             };
             let failed = failure_of(&stack, number).map(|failure| &failure.service);
-            let steps = rollout.into_iter().flat_map(|_| skep_control::stacks::progress(view, name, now));
+            let steps = rollout
+                .into_iter()
+                .filter(|_| !has_failed_on_copy)
+                .flat_map(|_| skep_control::stacks::progress(view, name, now));
             let services = steps.map(|service| {
                 let begun = rollout.and_then(|rollout| rollout.begun.get(&service.name));
                 let age = begun.map_or(Duration::ZERO, |begun| now.since(*begun));
@@ -119,7 +131,18 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         Outcome::NotRestored { left, .. } => (NOT_HEALTHY, left.iter().map(|text| stopped(text)).collect()),
         Outcome::Superseded | Outcome::Interrupted => (UNKNOWN, Vec::new()),
     };
-    ended(number, final_rows(view, &kept.spec.content, outcome), DeployEnd { outcome: state, exit_code, notes })
+    let notes = copy.iter().flat_map(|copy| sealed_copies::notes_of_try(copy.status)).chain(notes).collect();
+    let rows = if has_failed_on_copy { Vec::new() } else { final_rows(view, &kept.spec.content, outcome) };
+    ended(number, rows, DeployEnd { outcome: state, exit_code, notes })
+}
+
+/// Returns the progress of a revision that is being tried. Its rows are those of the copy's services.
+fn of_try(view: &View, revision: u64, copy: Option<&Stored<'_, SealedCopy>>, now: Timestamp) -> DeployProgress {
+    let summary = copy.map(|copy| sealed_copies::progress(view, copy)).unwrap_or_default();
+    let releasing = copy.filter(|copy| copy.status.stage == CopyStage::Releasing);
+    let own = releasing.and_then(|copy| view.get::<Stack>(&copy.status.stack));
+    let services = own.map(|own| of(view, own.name, own.spec.wanted, now).services).unwrap_or_default();
+    DeployProgress { revision, phase: DeployPhase::Trying, summary, services, failure: None, end: None }
 }
 
 /// Returns whether a route of the stack is down, and a sentence for each service with a fault. A published port that

@@ -74,6 +74,7 @@ impl Swarm {
         let content =
             Content { services: [("shop_db".into(), db), ("shop_web".into(), web)].into(), ..Content::default() };
         let revision = Revision {
+            is_tried: false,
             data_step: Default::default(),
             stack: "shop".into(),
             number,

@@ -52,9 +52,10 @@ impl Crashes {
         let (count, cause) = failures(view, old, task)?;
         let node = task.node_id.as_ref().map(|id| hostname(view, id)).unwrap_or_default();
         let text = format!("{} on {node} {cause}", view.task_name(task));
+        let stack = task.service_labels.get(STACK_LABEL).map_or("", String::as_str);
         let mut entry = TimelineEntry {
             id: task.id.to_string(),
-            stack: task.service_labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+            stack: view.sealed_copy_of(stack).unwrap_or(stack).to_owned(),
             node,
             count,
             ..entry(view, event.at, EntryKind::Crash, &task.service_name, Tone::Bad, &text)

@@ -4,6 +4,7 @@
 use skep_control::deploy_plan::fields::RESTART_FIELD;
 use skep_model::data::backup::{BackupRun, JobResult, SWARM_STATE, Work};
 use skep_model::data::volume::Volume;
+use skep_model::deploys::stack::sealed::{CopyPurpose, SealedCopy};
 use skep_model::deploys::stack::{Origin, Revision, Stack};
 use skep_model::monitoring::alerts::Problems;
 use skep_model::monitoring::overview::Tone;
@@ -19,7 +20,7 @@ use skep_store::{Event, Object, View};
 
 use crate::health::stopped;
 use crate::rows::hostname;
-use crate::sentences;
+use crate::{sealed_copies, sentences};
 
 /// Limit of a sentence, in characters.
 const MAX_TEXT: usize = 1500;
@@ -35,13 +36,17 @@ pub(super) fn entry(
     tone: Tone,
     text: &str,
 ) -> TimelineEntry {
+    let stack = stack_of(view, subject);
+    let production = view.sealed_copy_of(&stack).map(str::to_owned);
     TimelineEntry {
+        // Of a sealed copy, only the result and the last lines of a crash are news.
+        is_detail: production.is_some() && kind != EntryKind::Crash,
         id: format!("{kind}/{subject}"),
         time: at.sortable(),
         kind,
         tone,
         subject: subject.to_owned(),
-        stack: stack_of(view, subject),
+        stack: production.unwrap_or(stack),
         text: stopped(&format!("{:.MAX_TEXT$}", plain(text))),
         ..TimelineEntry::default()
     }
@@ -71,10 +76,11 @@ pub fn of_docker_event(
     let made = |kind: EntryKind, text: &str| entry(view, at, kind, name, tone, text);
     let is_deploying = |stack: &str| view.get::<Stack>(stack).is_some_and(|stack| stack.spec.is_busy(stack.status));
     // A stack's own entries say that its deploy has failed and is rolled back.
-    let is_detail = !attribute("updatestate.new").is_empty()
-        && attribute("updatestate.new") != "updating"
-        && is_deploying(&stack_of(view, name));
+    let stack = stack_of(view, name);
+    let is_detail = view.sealed_copy_of(&stack).is_some()
+        || (!["", "updating"].contains(&attribute("updatestate.new")) && is_deploying(&stack));
     match (kind, change.map(|change| &change.object)) {
+        ("stack", _) if view.sealed_copy_of(name).is_some() => None,
         ("stack", _) => {
             let revision = attribute("revision").parse().ok().and_then(|number| view.revision(name, number));
             let origin = revision
@@ -151,6 +157,12 @@ pub fn of_change(view: &View, event: &Event) -> Vec<TimelineEntry> {
                 )
             } else if let Some((Some(old), new)) = versions::<Volume>(old, new) {
                 Vec::from_iter(of_volume(view, &old, &new).map(|news| made(EntryKind::Volume, new.name, news)))
+            } else if let Some((Some(old), new)) = versions::<SealedCopy>(old, new)
+                && old.status.end().is_none()
+            {
+                let is_try = matches!(new.spec.purpose, CopyPurpose::Release(_));
+                let kind = if is_try { EntryKind::Deploy } else { EntryKind::Backup };
+                Vec::from_iter(sealed_copies::result(&new).map(|news| made(kind, &new.spec.production, news)))
             } else if let Some((old, new)) = versions::<BackupRun>(old, new)
                 && new.status.stage.has_ended()
                 && old.is_none_or(|old| !old.status.stage.has_ended())

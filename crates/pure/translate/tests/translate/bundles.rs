@@ -175,6 +175,7 @@ fn stored(requested: &StackRequest) -> (Revision, BTreeMap<String, SecretBytes>)
     let (stack, source) = (requested.name.clone(), requested.source.clone());
     (
         Revision {
+            is_tried: false,
             data_step: Default::default(),
             stack,
             number: 1,

@@ -100,6 +100,7 @@ pub(super) fn with_options(manual: Manual) -> Manual {
         .query("pull", "With `1`, the tag of every image is looked up again.")
         .query("monitor", "Time that new tasks must last, such as `5s`. It replaces that of every service.")
         .query("yes", "With `1`, a plan that needs a confirmation has it: a database's new major version.")
+        .query("try", "With `1`, the release is tried on a sealed copy first. With `0` it is not, whatever its labels.")
         .query("no-backup", "With `1`, no backup is taken before a migration or a writer's new image.")
         .query("rollback-writers", WRITERS)
         .query("replace-files", "A path of the project that may replace what tasks wrote. It may be repeated.")
@@ -128,6 +129,7 @@ pub(super) fn options(query: &Params, headers: &HeaderMap) -> Result<DeployOptio
 fn read_choices(query: &Params, deployment: &mut Deployment) -> Result<()> {
     deployment.consent = consent(query);
     deployment.services = query.all("service").to_vec();
+    deployment.tries = (!query.text("try").is_empty()).then(|| query.flag("try"));
     deployment.no_deps = query.flag("no-deps");
     deployment.recreates = query.flag("force-recreate");
     for text in query.all("scale") {

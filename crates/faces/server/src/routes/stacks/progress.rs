@@ -169,7 +169,7 @@ async fn routing(State(state): State<ServerState>, query: Params) -> Result<Json
 }
 
 /// Reads the lines at once, because the rollback removes a service that the failed revision has added.
-async fn with_last_lines(node: &Node, mut report: FailureReport, task: Option<TaskId>) -> FailureReport {
+pub(super) async fn with_last_lines(node: &Node, mut report: FailureReport, task: Option<TaskId>) -> FailureReport {
     let Some(task) = task else { return report };
     let request =
         LogRequest { stdout: true, stderr: true, follow: false, since: Default::default(), tail: Some(LAST_LINES) };

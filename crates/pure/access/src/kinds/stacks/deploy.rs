@@ -117,6 +117,7 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     let on_workers = if variables::has_secret_ones(&content) { Format::THIRD } else { Format::RESOURCES };
     let is_wanted = !deployment.is_followed || revisions::unchanged(&present, &present.base(), &content).is_none();
     let draft = Draft {
+        tries: deployment.tries,
         starts: revisions::stopped_among(&present, |name| is_wanted && is_released(name), &mut warnings),
         origin: deployment.origin.clone(),
         author: &deployment.author,
@@ -131,6 +132,8 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
         .changes
         .extend(chores::edit_pulled(&present, |pulled| pulled.retain(|name| !is_released(name))));
     last.admitted.batch.changes.extend(beside);
+    effects.is_tried = last.admitted.revisions().any(|revision| revision.is_tried);
+    warnings.append(&mut last.admitted.reply.warnings);
     steps.push(last);
     let admitted = steps::first_batch(request, steps).warning(warnings).with_data(effects);
     let batch = admitted.batch.needing_on_workers(on_workers);

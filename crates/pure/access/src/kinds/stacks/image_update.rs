@@ -136,6 +136,7 @@ fn revise(request: &Request<'_>, stack: &str, service: &Service, image: &str) ->
     let source = present.latest().map(|revision| revision.source.clone()).unwrap_or_default();
     let origin = Origin::ImageUpdate { image: image.to_owned() };
     let draft = Draft {
+        tries: None,
         starts: Vec::new(),
         origin,
         author: AUTHOR,

@@ -82,6 +82,11 @@ impl<'a> Present<'a> {
         if stored.as_ref().is_some_and(|stored| stored.spec.is_removed) {
             return Err(being_removed(name));
         }
+        if let Some(production) = view.sealed_copy_of(name) {
+            return Err(Denied::BadRequest(format!(
+                "{name} is a sealed copy of {production}, which the swarm removes by itself, and nobody may change"
+            )));
+        }
         if !basis.is_empty() && basis != stack_basis(view, name) {
             return Err(conflict(format!("the stack {name} has changed since this plan was made; make a new plan")));
         }

@@ -32,7 +32,8 @@ pub(crate) fn remove(request: &Request<'_>, name: &str) -> Result<Admitted> {
     Ok(request.admit_as("stack.remove", name, changes))
 }
 
-pub(super) fn changes(view: &View, name: &str) -> Vec<Change> {
+/// Returns the changes that make the leader remove the stack.
+pub fn changes(view: &View, name: &str) -> Vec<Change> {
     let is_own = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
     let stored = view.get::<Stack>(name);
     let exists = stored.is_some()
@@ -49,7 +50,7 @@ pub(super) fn changes(view: &View, name: &str) -> Vec<Change> {
         changes.push(view.put(Resource::new(name, Preview { is_removed: true, ..preview.spec.clone() })));
         changes.extend(view.delete::<KeptVariables>(name));
     } else if exists {
-        changes.extend(super::revisions::keep_variables(view, name, view.stack_variables(name)));
+        changes.extend(super::kept_variables::keep_variables(view, name, view.stack_variables(name)));
     }
     if exists {
         let wanted = stored.as_ref().map_or(0, |stored| stored.spec.wanted);

@@ -3,13 +3,15 @@
 
 use skep_model::deploys::automation::cron::is_one_off;
 use skep_model::deploys::stack::chores::ServiceStop;
-use skep_model::deploys::stack::variables::{KeptVariables, Variables};
+use skep_model::deploys::stack::variables::Variables;
 use skep_model::deploys::stack::{Content, DataStep, Origin, Outcome, Revision, Source, Stack, StackService};
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::services::service::Service;
-use skep_store::{Batch, Change, Format, ObjectKey, View};
+use skep_store::{Batch, Change, ObjectKey, View};
 
+use super::kept_variables::keep_variables;
 use super::present::Present;
+use super::sealed::requests::Release;
 use super::steps::{Step, encoded_bytes, guard};
 use crate::admitted::WantedRevision;
 use crate::audit::AuditLine;
@@ -27,6 +29,8 @@ pub(super) struct Draft<'a> {
     pub(super) source: &'a Source,
     pub(super) takes_back_writers: bool,
     pub(super) data_step: DataStep,
+    /// The user's choice whether the revision is tried on a sealed copy first. Without one, the labels decide.
+    pub(super) tries: Option<bool>,
     /// Stopped services that start when the deploy reaches them.
     pub(super) starts: Vec<&'a Service>,
 }
@@ -78,7 +82,13 @@ pub(super) fn propose(
         admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: false });
         return Ok(admitted.into());
     }
-    let Draft { origin, author, content, source, takes_back_writers, data_step, starts } = draft;
+    let release =
+        Release { content: &draft.content, origin: &draft.origin, data_step: &draft.data_step, tries: draft.tries };
+    let is_tried = release.is_tried(present);
+    if is_tried {
+        admitted.reply.warnings.extend(release.check(present)?);
+    }
+    let Draft { origin, author, content, source, takes_back_writers, data_step, starts, tries: _ } = draft;
     let action = if matches!(origin, Origin::Rollback { .. }) { "stack.rollback" } else { "stack.deploy" };
     let specs = content.services.values().map(|entry| &entry.spec);
     let mut used = Vec::from_iter(specs.flat_map(labelled_objects));
@@ -88,17 +98,19 @@ pub(super) fn propose(
     guard(view, &mut admitted.batch, used);
 
     let mut number = present.stored.as_ref().map_or(0, |stored| stored.spec.wanted);
-    let mut next_revision = |origin, content, source: Source, data_step| {
+    let mut next_revision = |origin, content, source: Source, data_step, is_tried| {
         number += 1;
         let (stack, author) = (name.to_owned(), author.to_owned());
-        storing(present, Revision { stack, number, origin, author, content, source, takes_back_writers, data_step })
+        let revision =
+            Revision { stack, number, origin, author, content, source, takes_back_writers, data_step, is_tried };
+        storing(present, revision)
     };
     let mut revisions = Vec::new();
     if must_record_found(request, present) {
         let source = view.current_source(name).map(|revision| revision.source.clone()).unwrap_or_default();
-        revisions.push(next_revision(Origin::Found, present.found(), source, DataStep::default())?);
+        revisions.push(next_revision(Origin::Found, present.found(), source, DataStep::default(), false)?);
     }
-    revisions.push(next_revision(origin, content, source.clone(), data_step)?);
+    revisions.push(next_revision(origin, content, source.clone(), data_step, is_tried)?);
     // Otherwise every write to a service changes the stack, which guards the batch.
     if present.is_edited() {
         guard(view, &mut admitted.batch, present.live.values().map(|service| ObjectKey::Service(service.id.clone())));
@@ -115,17 +127,6 @@ pub(super) fn propose(
     admitted.audit.push(AuditLine { action: action.to_owned(), id: number.to_string(), name: name.to_owned() });
     admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: true });
     Ok(admitted.into())
-}
-
-/// Records the variables of a stack that has no revision.
-pub(super) fn keep_variables(view: &View, stack: &str, variables: Variables) -> Option<Change> {
-    if variables.is_empty() {
-        // Version 0 has the batch refused if variables were stored meanwhile.
-        let is_guarded = view.format() >= Format::THIRD && view.current_files(stack).is_none();
-        let guard = is_guarded.then(|| Change::Delete { key: ResourceKey::of::<KeptVariables>(stack), version: 0 });
-        return view.delete::<KeptVariables>(stack).or(guard);
-    }
-    Some(view.put(Resource::new(stack, KeptVariables { variables })))
 }
 
 fn storing(present: &Present<'_>, revision: Revision) -> Result<Change> {

@@ -119,6 +119,7 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
         super::major_versions::check_rollback(request, &present, &content)?;
     }
     let draft = Draft {
+        tries: None,
         starts: revisions::stopped_among(&present, |name| content.services.contains_key(name), &mut warnings),
         data_step,
         origin: Origin::Rollback { to: target.number },

@@ -165,6 +165,7 @@ fn revise(request: &Request<'_>, stack: &str, target: &Target<'_>, author: &str)
     let latest = present.view.current_source(stack);
     let source = latest.map(|revision| revision.source.clone()).unwrap_or_default();
     let draft = Draft {
+        tries: None,
         starts: Vec::new(),
         data_step: DataStep::BackUp,
         origin: Origin::Rotation { name: target.name.to_owned() },

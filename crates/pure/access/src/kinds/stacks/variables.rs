@@ -39,7 +39,7 @@ pub(crate) fn store(
         let mut admitted = request.admit_as(
             "stack.variables",
             stack,
-            Vec::from_iter(revisions::keep_variables(view, stack, variables)),
+            Vec::from_iter(super::kept_variables::keep_variables(view, stack, variables)),
         );
         // This changes nothing, and is refused if a deploy has come before it.
         admitted.batch.changes.push(match &present.stored {
@@ -55,6 +55,7 @@ pub(crate) fn store(
         )));
     }
     let draft = Draft {
+        tries: None,
         origin: origin_of_change(&before, &variables),
         author,
         content: selection::unchanged(&present),

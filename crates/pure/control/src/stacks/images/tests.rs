@@ -39,6 +39,7 @@ impl Scene {
         let number = self.revision.as_ref().map_or(1, |last| last.number + 1);
         let services = [(spec.name.clone(), StackService { spec, ..StackService::default() })].into();
         let revision = Revision {
+            is_tried: false,
             data_step: Default::default(),
             stack: "shop".into(),
             number,

@@ -35,6 +35,8 @@ pub struct DataPlan {
     pub moves: Vec<String>,
     /// True if the deploy is refused unless the user confirms these changes.
     pub needs_confirmation: bool,
+    /// True if the release is tried on a sealed copy first.
+    pub is_tried: bool,
 }
 
 impl DataPlan {

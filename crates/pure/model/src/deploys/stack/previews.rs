@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,9 @@ pub struct Preview {
     /// Empty for one of `skep deploy --preview`.
     pub branch: String,
     pub is_removed: bool,
+    /// Set for a sealed copy: the stack that it is a copy of. Such a copy needs no [`PreviewRules`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed_copy_of: Option<String>,
 }
 
 /// The status of a [`Preview`]: the services that were last stopped because it was idle, and not by a user.
@@ -85,6 +89,16 @@ pub struct PreviewSettings {
 }
 
 impl PreviewRules {
+    /// The rules of every sealed copy: it has no domain, never sleeps, and begins with production's data.
+    pub fn of_sealed_copies() -> &'static Self {
+        static RULES: LazyLock<PreviewRules> = LazyLock::new(|| PreviewRules {
+            sleep_after: None,
+            copies_backup: true,
+            ..PreviewRules::new(SecretBytes::default())
+        });
+        &RULES
+    }
+
     pub fn new(seed: SecretBytes) -> Self {
         let sleep_after = Some(Duration::from_mins(30));
         Self { domain: String::new(), branches: Vec::new(), limit: 5, sleep_after, copies_backup: false, seed }

@@ -28,6 +28,9 @@ pub struct Revision {
     pub takes_back_writers: bool,
     #[serde(default, skip_serializing_if = "DataStep::is_usual")]
     pub data_step: DataStep,
+    /// The revision must come up on a sealed copy of the stack before any service changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_tried: bool,
 }
 
 /// The work on a stack's data before a revision's services are written.

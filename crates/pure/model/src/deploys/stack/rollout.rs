@@ -20,6 +20,8 @@ pub struct Rollout {
 pub enum Phase {
     /// The nodes fetch the images. No service has changed yet.
     Fetching,
+    /// The revision runs on a sealed copy of the stack. No service has changed yet.
+    Trying,
     /// The databases that get a new major version are cut off from their clients.
     Closing,
     /// The run with this name backs the stack's volumes up. No service has changed yet.

@@ -154,6 +154,28 @@ pub struct BackupStatus {
     pub data: Vec<DataRow>,
     /// Sentences about the whole swarm.
     pub notes: Vec<String>,
+    /// The stacks whose backups are checked, or have been.
+    pub checks: Vec<BackupCheckRow>,
+}
+
+/// The checks that start a stack from its backup on a sealed copy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BackupCheckRow {
+    pub stack: String,
+    /// Empty if checks run only on request.
+    pub schedule: String,
+    /// The time of the last check that succeeded, in RFC 3339; empty if none has.
+    pub passed_at: String,
+    pub took_seconds: u64,
+    /// What the check that is under way is doing; empty if there is none.
+    pub progress: String,
+    /// Set if the last check has failed.
+    pub failure: Option<super::FailureReport>,
+    /// Sentences that say all of the above.
+    pub summary: String,
+    /// Sentences about the ways in which the last check's copy differed from production.
+    pub notes: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -58,6 +58,7 @@ open_enum! {
     DeployPhase {
         Waiting = "waiting",
         Fetching = "fetching",
+        Trying = "trying",
         Closing = "closing",
         BackingUp = "backing-up",
         Dumping = "dumping",

@@ -173,7 +173,7 @@ pub(crate) fn follow_branches(
         let sleepers = by_hand.map(|stored| stored.status.clone()).unwrap_or_default();
         changes.push(view.put(Resource::with_status(
             &name,
-            Preview { branch: branch.clone(), is_removed: false },
+            Preview { branch: branch.clone(), ..Preview::default() },
             sleepers,
         )));
         changes.extend(follow(view, &name, source.spec, branch, None));

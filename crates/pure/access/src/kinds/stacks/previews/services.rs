@@ -133,7 +133,7 @@ fn check_hosts(view: &View, preview: PreviewName<'_>, relocation: &Relocation) -
 }
 
 /// Leaves one task, no schedule, and no name that must be unique in the swarm.
-fn drop_automation(spec: &mut ServiceSpec) {
+pub(in crate::kinds::stacks) fn drop_automation(spec: &mut ServiceSpec) {
     let of_tools = BTreeSet::from_iter(other_tools::labels_of(spec).map(|(key, _)| key.to_owned()));
     let is_kept = |rest: &str| KEPT_LABELS.split(' ').any(|kept| rest.starts_with(kept));
     spec.labels.retain(|key, _| !of_tools.contains(key) && key.strip_prefix("skep.").is_none_or(is_kept));
@@ -182,7 +182,7 @@ pub(in crate::kinds::stacks) fn check_boundary(
     )))
 }
 
-fn is_harmless(setting: &ContainerPrivilege<'_>) -> bool {
+pub(in crate::kinds::stacks) fn is_harmless(setting: &ContainerPrivilege<'_>) -> bool {
     match setting {
         ContainerPrivilege::Config { .. } | ContainerPrivilege::Sysctl { .. } => true,
         ContainerPrivilege::Capability(name) => {
