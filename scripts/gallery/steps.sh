@@ -4,7 +4,7 @@
 
 # An application's own steps and `recovery` follow these.
 STEPS=(first_deploy restart reboot drain new_version failed_version rollback_with_data new_password backup restore dump
-    preview)
+    preview tried_version checked_backup)
 # The steps that Compose has, too.
 STEPS_OF_COMPOSE=(first_deploy restart reboot new_version)
 
@@ -105,6 +105,24 @@ preview() {
     deploy --preview copy
     (PREVIEW=(--preview copy) DOMAIN=copy.preview.test; soon has_all_data)
     skep down --preview copy --yes
+}
+
+# A broken version gets no further than the sealed copy, so even a writer keeps its task.
+tried_version() {
+    local status=0 tasks
+    tasks=$(docker ps --quiet --filter "label=com.docker.stack.namespace=$STACK")
+    derive broken 'ENTRYPOINT ["false"]'
+    deploy --try || status=$?
+    [ $status = 3 ] || fail "the try of a broken image has exited with $status"
+    [ "$(docker ps --quiet --filter "label=com.docker.stack.namespace=$STACK")" = "$tasks" ] || fail "a task has changed"
+    derive tried 'ENV RELEASE=tried'
+    deploy --try
+}
+
+checked_backup() {
+    [ -n "$HAS_VOLUMES" ] || { skip; return; }
+    skep backup now
+    skep backup check
 }
 
 # All hosts are lost, and one new one has only the target and the key.

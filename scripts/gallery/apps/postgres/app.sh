@@ -1,12 +1,56 @@
-# shellcheck shell=bash disable=SC2016,SC2034
+# shellcheck shell=bash disable=SC2016,SC2034,SC2154
 TEMPLATE=postgres MAIN=db PASSWORD=DB_PASSWORD DATABASE=db
 IMAGES=(postgres17=postgres:17 postgres18=postgres:18)
-FURTHER_STEPS=(major_version)
+FURTHER_STEPS=(bad_releases major_version)
 
 sql() { inside db sh -c 'PGPASSWORD=$(cat /run/secrets/db_password) psql -qAt -h db -U app -c "$0"' "$1"; }
 prepare() { sql 'CREATE TABLE notes (id serial); CREATE TABLE orders (id int PRIMARY KEY)'; }
 write() { sql 'INSERT INTO notes DEFAULT VALUES'; }
 count() { sql 'SELECT count(*) FROM notes'; }
+
+# `--try` stops two releases that fail only on production's data, while a client writes.
+bad_releases() {
+    local writer status rows
+    sql "CREATE TABLE users (mail text); INSERT INTO users VALUES ('a@app.test'), ('a@app.test'); CREATE TABLE visits ()"
+    while [ ! -e "$work/stop" ]; do sql 'INSERT INTO visits DEFAULT VALUES' && echo stored || echo FAILED; done \
+        </dev/null >"$work/visits" &
+    writer=$!
+    cat >migration.yaml <<'END'
+services:
+  migrate:
+    image: postgres:17
+    pull_policy: never
+    secrets: [db_password]
+    entrypoint: [bash, -c]
+    command:
+      - PGPASSWORD=$$(</run/secrets/db_password) psql -h db -U app -c 'DELETE FROM notes' -c 'CREATE UNIQUE INDEX ON users (mail)'
+  app:
+    image: postgres:17
+    pull_policy: never
+    init: true
+    entrypoint: [sleep, 1d]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+END
+    status=0
+    deploy --try -f compose.yaml -f compose.override.yaml -f migration.yaml &>"$work/try" || status=$?
+    { [ $status = 3 ] && grep -q 'is duplicated' "$work/try"; } || fail "the migration was not stopped: $(<"$work/try")"
+
+    # This image does not say that it has another major version, so only a start on the files shows it.
+    cp compose.override.yaml "$work/override"
+    printf 'FROM postgres:18\nENV PG_MAJOR=17 PGDATA=/var/lib/postgresql/data\n' | docker build --quiet --tag postgres:other -
+    use_image db postgres:other
+    status=0
+    deploy --try &>"$work/try" || status=$?
+    { [ $status = 3 ] && grep -q 'incompatible' "$work/try"; } || fail "the image was not stopped: $(<"$work/try")"
+    cp "$work/override" compose.override.yaml
+    deploy
+
+    touch "$work/stop"
+    wait "$writer"
+    rows=$(grep -c stored "$work/visits")
+    ! grep -q FAILED "$work/visits" || fail "a write has failed"
+    [ "$(sql 'SELECT count(*) FROM visits')" = "$rows" ] || fail "production has not exactly the $rows stored rows"
+}
 
 # PostgreSQL 17 to 18 and back, while a client prints each row that the server has acknowledged.
 major_version() {

@@ -143,6 +143,14 @@ mod with_compose {
     }
 
     #[test]
+    fn no_sealed_copy_costs_a_row() {
+        let story = "stack orders hostdir onefile; use-first onefile 0; try hostdir 0; check-backup orders 0";
+        if let Some(failure) = play(&story.parse().unwrap()) {
+            panic!("{}", failure.report());
+        }
+    }
+
+    #[test]
     fn the_volume_of_an_image_takes_the_labels_for_backups() {
         if let Some(failure) = play(&"stack implicit; old-label implicit 0".parse().unwrap()) {
             panic!("{}", failure.report());

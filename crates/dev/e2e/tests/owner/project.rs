@@ -130,7 +130,7 @@ impl Service {
         }
     }
 
-    fn image(&self) -> String {
+    pub(crate) fn image(&self) -> String {
         format!("{}:{}", self.repository, if self.kind == Implicit { "volume" } else { "plain" })
     }
 

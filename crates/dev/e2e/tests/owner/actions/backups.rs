@@ -31,7 +31,7 @@ pub(super) fn protect(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
 }
 
 /// Backs everything up, and returns the time that the table claims for a kind's data, in whole seconds.
-fn back_up(owner: &mut Owner, kind: Kind) -> Verdict<String> {
+pub(super) fn back_up(owner: &mut Owner, kind: Kind) -> Verdict<String> {
     protect(owner, kind, 0)?;
     owner.world.run("skep backup now -q")?;
     owner.backed_up.insert(data_name(owner, kind)?);

@@ -8,6 +8,7 @@ mod backups;
 mod compose;
 mod files;
 mod hosts;
+mod sealed_copies;
 mod services;
 mod stages;
 mod verbs;
@@ -65,6 +66,8 @@ pub(crate) const ACTIONS: &[Action] = &[
     live("set-variable", 1, is_stack, verbs::set_variable),
     live("down", 1, is_stack, verbs::down),
     live("preview", 2, is_stack, verbs::preview),
+    live("try", 1, |face, kind| is_stack(face, kind) && has_home(face, kind), sealed_copies::try_release),
+    live("check-backup", 1, |face, kind| is_stack(face, kind) && kind == Kind::Orders, sealed_copies::check_backup),
     live("crash", 1, always, services::crash),
     live("scale", 2, |_, kind| kind != Kind::Media, services::scale),
     live("constrain", 2, always, services::constrain),
