@@ -9,7 +9,7 @@
 //! has the services as they run in production, and its second revision has the release that is tried. Any copy that no
 //! unfinished request names is removed, so nothing is left behind after a failure or a change of the leader.
 //!
-//! `start` makes the copy, [`room`] chooses its nodes, `follow` judges it, and `checks` keeps the schedule and the
+//! `start` makes the copy, `room` chooses its nodes, `follow` judges it, and `checks` keeps the schedule and the
 //! results of backup checks.
 
 mod checks;
