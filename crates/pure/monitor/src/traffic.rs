@@ -104,7 +104,9 @@ impl RouteTraffic {
                 self.routes.entry(key).or_insert(carried).count(round.get(router).copied().unwrap_or_default(), now);
             }
         }
-        let before_counting = now.saturating_sub(HOUR)..*self.counting_since.get_or_insert(now);
+        // Only whole minutes are taken from the history, because a later point has requests that are counted here.
+        let first_counted_minute = *self.counting_since.get_or_insert(now) / MINUTE;
+        let before_counting = ((now / MINUTE + 1) * MINUTE).saturating_sub(HOUR)..first_counted_minute * MINUTE;
         for ((service, name), route) in &mut self.routes {
             if !before_counting.is_empty() {
                 let saved = history.total(&Self::series(service, name), before_counting.clone());

@@ -21,6 +21,9 @@ fn last_hour(watched: &Watched) -> [f64; 2] {
 #[test]
 fn a_failed_request_is_counted_for_an_hour_and_after_a_restart_of_the_manager() {
     let mut watched = Watched::new();
+    let [requests, _] = last_hour(&watched);
+    assert!(requests % 12.0 < 0.01, "a new manager estimates nothing, but has {requests} requests");
+
     watched.conditions.failing_request = 12;
     watched.pass_minutes(5);
     watched.conditions.failing_request = 0;
