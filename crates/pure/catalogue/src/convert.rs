@@ -89,14 +89,16 @@ fn assemble<'a>(
 
     let urls = routes.iter().map(Route::url).collect();
     let mut project = TemplateProject { template: template.row.clone(), private_files, urls, ..Default::default() };
-    match loading::load(&files, &format!("/{}/project", generator.hex(32))) {
+    match loading::load(&files, &format!("/{}", generator.hex(32))) {
         Ok(loaded) => {
             let requests = host_access::list(&loaded.project, &routes);
             project.template.host_access = requests.iter().map(|line| shown(&values.without_secrets(line))).collect();
             project.shell_variables = loaded.shell_variables.iter().map(|name| shown(name)).collect();
         }
         // A stand-in may be the cause. The project is loaded again when it has the answers.
-        Err(_) if !lacks_values.is_empty() => {}
+        Err(_) if !lacks_values.is_empty() => {
+            project.template.host_access = vec!["its requests are unknown until it has your answers".to_owned()];
+        }
         Err(reason) => return Err(reason),
     }
     Ok(TemplateProject { files, lacks_values, ..project })

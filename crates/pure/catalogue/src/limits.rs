@@ -20,5 +20,10 @@ pub(crate) const SHOWN_CHARACTERS: usize = 400;
 
 /// Returns a template's text as one short line that cannot steer a terminal.
 pub(crate) fn shown(text: &str) -> String {
-    skep_model::text::plain(text).trim().chars().take(SHOWN_CHARACTERS).collect()
+    let line = skep_model::text::plain(text);
+    let line = line.trim();
+    match line.char_indices().nth(SHOWN_CHARACTERS) {
+        Some((end, _)) => format!("{}…", &line[..end]),
+        None => line.to_owned(),
+    }
 }

@@ -165,6 +165,8 @@ fn a_project_has_no_files_until_its_questions_are_answered() {
     assert_eq!(done.urls, ["https://shop.test"]);
     answers.domain = "a.test,b.test".to_owned();
     assert!(answered(compose, &config, &answers).is_err());
+    let unloadable = project("services: {web: {image: web, privileged: true, volumes: ['${FOLDER:?}:/a']}}", "");
+    assert_eq!(unloadable.template.host_access, ["its requests are unknown until it has your answers"]);
 }
 
 #[test]
