@@ -83,11 +83,13 @@ test("previews are switched on, listed and removed", async () => {
 });
 
 test("a template of the catalogue is found, tells what it asks of the host, and fills the editor", async () => {
+  // biome-ignore lint/suspicious/noTemplateCurlyInString: it is a variable of Compose.
+  const compose = "services:\n  web:\n    image: busybox\n    privileged: true\n    cap_add: ['${CAP:?}']\n";
   const templates = { notes: "config.domains = [{serviceName = 'web', port = 80}]", broken: "=" };
   for (const [name, config] of Object.entries(templates)) {
     const folder = `catalogue/blueprints/${name}`;
     mkdirSync(folder, { recursive: true });
-    writeFileSync(`${folder}/docker-compose.yml`, "services:\n  web:\n    image: busybox\n    privileged: true\n");
+    writeFileSync(`${folder}/docker-compose.yml`, compose);
     writeFileSync(`${folder}/template.toml`, config);
     writeFileSync(`${folder}/meta.json`, JSON.stringify({ description: `A diary ${MARKUP}` }));
   }
@@ -101,7 +103,8 @@ test("a template of the catalogue is found, tells what it asks of the host, and 
   await press("Use notes");
   await sees("web is privileged", "dialog");
   await look("catalogue-questions");
-  await confirm({ "Domain of the site": "notes.test" });
+  await confirm({ "Domain of the site": "notes.test", CAP: "NET_ADMIN" }, "web has the capability NET_ADMIN");
+  await confirm();
   await sees("skep.http: https://notes.test");
   await sees("The files are valid: 1 service");
   await press("Discard");

@@ -30,18 +30,25 @@ const COLUMNS = [
   ],
 ];
 
-/** @type {(name: string, choose: Choose) => Promise<void>} */
-async function review(name, choose) {
-  const path = url`/skep/catalogue/${name}`;
-  /** @type {TemplateProject} */
-  const { Template, LacksDomain, LacksValues } = await post(path, {});
+/** @type {(name: string, answers: Json) => Promise<TemplateProject>} */
+const makeProject = (name, answers) => post(url`/skep/catalogue/${name}`, answers);
+
+/** @type {(project: TemplateProject, choose: Choose) => void} */
+function review({ Template, LacksDomain, LacksValues, Files }, choose) {
   /** @param {Json} typed */
   async function run(typed) {
-    const Values = Object.fromEntries(Object.keys(LacksValues).map((variable) => [variable, typed[variable]]));
-    /** @type {TemplateProject} */
-    const { Files } = await post(path, { Domain: typed[DOMAIN] ?? "", Values });
-    if (Object.keys(Files).length === 0) throw new Error("An answer is empty. Fill in all fields.");
-    choose({ Name: name.toLowerCase().replaceAll(".", "-"), Files });
+    let files = Files;
+    if (Object.keys(files).length === 0) {
+      const Values = Object.fromEntries(Object.keys(LacksValues).map((variable) => [variable, typed[variable]]));
+      const answered = await makeProject(Template.Name, { Domain: typed[DOMAIN] ?? "", Values });
+      files = answered.Files;
+      if (Object.keys(files).length === 0) throw new Error("An answer is empty. Fill in all fields.");
+      if (answered.Template.HostAccess.join() !== Template.HostAccess.join()) {
+        review(answered, choose);
+        return "Your answers have changed what the template asks of the host.";
+      }
+    }
+    choose({ Name: Template.Name.toLowerCase().replaceAll(".", "-"), Files: files });
     return "Nothing is deployed yet. Read the files, and then review the plan.";
   }
   const body = html`
@@ -69,7 +76,7 @@ function Templates({ choose }) {
   const skipped = Object.entries(data.Skipped).map(([name, reason]) => `${name}: ${reason}`);
   const rows = data.Templates.map((row) => ({ ...row, id: row.Name }));
   /** @param {CatalogueRow} row */
-  const use = (row) => reviewButton("Use", () => review(row.Name, choose), row.Title);
+  const use = (row) => reviewButton("Use", async () => review(await makeProject(row.Name, {}), choose), row.Title);
   return html`
     <p class="dim">These templates are from ${data.Source}. ${ORIGIN}</p>
     ${table("templates", { data: rows }, COLUMNS, use)}
