@@ -103,7 +103,7 @@ test("a template of the catalogue is found, tells what it asks of the host, and 
   await press("Use notes");
   await sees("web is privileged", "dialog");
   await look("catalogue-questions");
-  await confirm({ "Domain of the site": "notes.test", CAP: "NET_ADMIN" }, "web has the capability NET_ADMIN");
+  await confirm({ "Domain of the site": "notes.test", CAP: "CHOWN" }, "web has the capability CHOWN");
   await confirm();
   await sees("skep.http: https://notes.test");
   await sees("The files are valid: 1 service");

@@ -16,7 +16,7 @@ pub struct CatalogueList {
 }
 
 /// The description of a template, as its authors wrote it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CatalogueRow {
     pub name: String,

@@ -15,6 +15,8 @@ use crate::limits::{self, shown};
 
 const MAX_TAGS: usize = 20;
 
+/// Two catalogues are equal if they have the same source and templates.
+#[derive(PartialEq)]
 pub struct Catalogue {
     source: String,
     entries: BTreeMap<String, Result<Entry>>,
@@ -24,6 +26,12 @@ struct Entry {
     template: Template,
     /// The result of a trial conversion, which is made when the template is first listed.
     trial: OnceLock<Result<CatalogueRow>>,
+}
+
+impl PartialEq for Entry {
+    fn eq(&self, other: &Self) -> bool {
+        self.template == other.template
+    }
 }
 
 /// The part of `meta.json` that is shown.
@@ -58,14 +66,16 @@ impl Catalogue {
             let folder = path::join(&folder, &name);
             let template = match files.entry(&folder).map(|entry| entry.kind) {
                 Ok(Kind::File) => continue,
-                Ok(Kind::Folder) => read_template(files, &folder, &name),
+                Ok(Kind::Folder) => read_template(files, &folder, &name, &mut bytes),
                 _ => Err("it is no plain folder".to_owned()),
             };
-            bytes += template.as_ref().map_or(0, |template| template.compose.len() + template.config.len());
             if bytes > limits::CATALOGUE_BYTES {
                 return Err(format!("the catalogue {source} has more than {} MiB", limits::CATALOGUE_BYTES >> 20));
             }
-            entries.insert(shown(&name), template.map(|template| Entry { template, trial: OnceLock::new() }));
+            // With quotes, an invalid name such as "umami " cannot take the place of a valid name.
+            let key = if shown(&name) == name { name } else { shown(&format!("{name:?}")) };
+            let entry = template.map(|template| Entry { template, trial: OnceLock::new() });
+            entries.insert(key, entry.map_err(|reason| shown(&reason)));
         }
         Ok(Self { source: source.to_owned(), entries })
     }
@@ -83,7 +93,7 @@ impl Catalogue {
             }
             match entry.as_ref().and_then(|entry| entry.trial.get_or_init(|| try_out(&entry.template)).as_ref()) {
                 Ok(row) => list.templates.push(row.clone()),
-                Err(reason) => drop(list.skipped.insert(name.clone(), shown(reason))),
+                Err(reason) => drop(list.skipped.insert(name.clone(), reason.clone())),
             }
         }
         list
@@ -107,10 +117,12 @@ impl Catalogue {
 /// Converts a template without answers and with fixed secrets, to learn whether it is valid and what it asks for.
 fn try_out(template: &Template) -> Result<CatalogueRow> {
     let generator = Generator { now: Timestamp::ZERO, random: &|| 16 };
-    convert(template, &TemplateAnswers::default(), &generator).map(|project| project.template)
+    convert(template, &TemplateAnswers::default(), &generator)
+        .map(|project| project.template)
+        .map_err(|reason| shown(&reason))
 }
 
-fn read_template(files: &dyn Files, folder: &str, name: &str) -> Result<Template> {
+fn read_template(files: &dyn Files, folder: &str, name: &str, bytes_read: &mut usize) -> Result<Template> {
     // The name becomes that of a folder on the user's machine.
     let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter))
@@ -118,8 +130,7 @@ fn read_template(files: &dyn Files, folder: &str, name: &str) -> Result<Template
     if !is_valid {
         return Err(format!("its name must be up to {} letters, digits and . _ -", limits::NAME_BYTES));
     }
-    let required = |file: &str| read_file(files, folder, file)?.ok_or_else(|| format!("it has no {file}"));
-    let meta: Meta = match read_file(files, folder, "meta.json")? {
+    let meta: Meta = match read_file(files, folder, "meta.json", bytes_read)? {
         Some(text) => serde_json::from_str(&text).map_err(|error| format!("meta.json is invalid: {error}"))?,
         None => Meta::default(),
     };
@@ -131,16 +142,23 @@ fn read_template(files: &dyn Files, folder: &str, name: &str) -> Result<Template
         tags: meta.tags.iter().take(MAX_TAGS).map(|tag| shown(tag)).collect(),
         host_access: Vec::new(),
     };
+    let mut required =
+        |file: &str| read_file(files, folder, file, bytes_read)?.ok_or_else(|| format!("it has no {file}"));
     Ok(Template { row, compose: required("docker-compose.yml")?, config: required("template.toml")? })
 }
 
-/// Returns `None` if the file does not exist.
-fn read_file(files: &dyn Files, folder: &str, name: &str) -> Result<Option<String>> {
+/// Returns `None` if the file does not exist. Adds the bytes that it has read to `bytes_read`.
+fn read_file(files: &dyn Files, folder: &str, name: &str, bytes_read: &mut usize) -> Result<Option<String>> {
     let path = path::join(folder, name);
     let bytes = match files.entry(&path).map(|entry| entry.kind) {
         Ok(Kind::File) => files.read(&path, limits::FILE_BYTES),
         Ok(_) => return Err(format!("{name} is no plain file")),
         Err(error) => Err(error),
+    };
+    *bytes_read += match &bytes {
+        Ok(bytes) => bytes.len(),
+        Err(FileError::TooLarge) => limits::FILE_BYTES as usize,
+        Err(_) => 0,
     };
     match bytes {
         Ok(bytes) => read_text(&bytes).map(Some).ok_or_else(|| format!("{name} is no text")),

@@ -9,14 +9,17 @@ use crate::generator::Generator;
 use crate::limits::{self, shown};
 use crate::routes::{self, Route, is_host, with_https};
 use crate::values::{Place, STAND_IN_DOMAIN, Section, Values};
-use crate::{Result, compose_file, host_access, loading};
+use crate::{Result, compose_file, host_access, loading, shell};
 
 const HEADER: &str = "# From a catalogue of templates. Other people wrote this file, and skep has not tested it.\n";
 /// The value of a required variable while the user has not given one. It is valid as a text, a number and a port.
 const STAND_IN_VALUE: &str = "1";
+/// The list of what a template asks of the host, if the template does not load with stand-ins.
+const UNKNOWN_HOST_ACCESS: &str = "possibly anything: the list is known only when its questions are answered";
 /// Names that would make a repository of a folder, or change which files git commits.
 const NAMES_OF_GIT: [&str; 3] = [".git", ".gitignore", ".gitattributes"];
 
+#[derive(PartialEq)]
 pub(crate) struct Template {
     pub(crate) row: CatalogueRow,
     /// The text of `docker-compose.yml`.
@@ -36,6 +39,7 @@ pub(crate) fn convert(
     let given_domain = checked_domain(&answers.domain)?;
     let domain = given_domain.as_deref().unwrap_or(STAND_IN_DOMAIN);
     let mut values = Values::new(&config, domain, generator);
+    values.answers = answers.values.values().cloned().collect();
     let project = assemble(template, &config, domain, answers, &mut values, generator);
     let mut project = project.map_err(|reason| values.without_secrets(&reason))?;
 
@@ -80,27 +84,36 @@ fn assemble<'a>(
         compose = with_https(&compose, &format!("${{{name}}}"));
     }
     let lacks_values = add_answers(&mut env, &compose, answers)?;
+    let adapted = compose_file::adapt(&compose, &routes)?;
+    let written = compose_file::parse(&adapted)?;
+    shell::check(&written)?;
+    let mut shell_variables = shell::named_variables(&written);
 
     let mut files = mounted_files(config, values)?;
     let with_secrets = files.iter().filter(|(_, text)| values.has_secret(text)).map(|(path, _)| path.clone());
     let private_files = [".env".to_owned()].into_iter().chain(with_secrets).collect();
     files.insert(".env".to_owned(), env_file::write(&env)?);
-    files.insert("compose.yaml".to_owned(), format!("{HEADER}{}", compose_file::adapt(&compose, &routes)?));
+    files.insert("compose.yaml".to_owned(), format!("{HEADER}{adapted}"));
 
     let urls = routes.iter().map(Route::url).collect();
     let mut project = TemplateProject { template: template.row.clone(), private_files, urls, ..Default::default() };
-    match loading::load(&files, &format!("/{}", generator.hex(32))) {
+    let folder = format!("/projects/{}", generator.hex(32));
+    let requests = match loading::load(&files, &folder) {
         Ok(loaded) => {
-            let requests = host_access::list(&loaded.project, &routes);
-            project.template.host_access = requests.iter().map(|line| shown(&values.without_secrets(line))).collect();
-            project.shell_variables = loaded.shell_variables.iter().map(|name| shown(name)).collect();
+            shell_variables.extend(loaded.shell_variables);
+            host_access::list(&loaded.project, &routes)
         }
         // A stand-in may be the cause. The project is loaded again when it has the answers.
-        Err(_) if !lacks_values.is_empty() => {
-            project.template.host_access = vec!["its requests are unknown until it has your answers".to_owned()];
-        }
+        Err(_) if !lacks_values.is_empty() => vec![UNKNOWN_HOST_ACCESS.to_owned()],
         Err(reason) => return Err(reason),
+    };
+    // A list that is cut could hide the request that matters.
+    if requests.iter().map(String::len).sum::<usize>() > limits::HOST_ACCESS_BYTES {
+        return Err(format!("the list of what it asks of the host is over {} KiB", limits::HOST_ACCESS_BYTES >> 10));
     }
+    let lines = requests.iter().map(|line| shown(&values.without_secrets(&line.replace(&folder, "."))));
+    project.template.host_access = lines.collect();
+    project.shell_variables = shell_variables.iter().map(|name| shown(name)).collect();
     Ok(TemplateProject { files, lacks_values, ..project })
 }
 
@@ -163,7 +176,8 @@ fn mounted_files<'a>(config: &'a Config, values: &mut Values<'a>) -> Result<BTre
         {
             return Err(format!("it would write the file {written:?}, whose path is not allowed"));
         }
-        // Authors ask for a folder with an empty file. A mount of a missing path becomes a volume without it.
+        // An entry without content and without a dot in its name stands for a folder. That folder is not created,
+        // because a deploy makes a volume for a mounted path that is missing.
         let is_file = parts.last().is_some_and(|name| !file.content.is_empty() || name.contains('.'));
         if is_file && !written.ends_with('/') {
             files.insert(format!("files/{}", parts.join("/")), values.expand(&file.content, Place::File)?);

@@ -37,7 +37,7 @@ impl Generator<'_> {
                 let [a, b, c, d, e] = [8, 4, 3, 3, 12].map(|length| self.hex(length));
                 format!("{a}-{b}-4{c}-{}{d}-{e}", self.word(b"89ab", 1))
             }
-            // With a number, it is that many bytes in hexadecimal, and no token.
+            // Despite its name, `${jwt:32}` is no token: it gives 32 random bytes in hexadecimal.
             "jwt" if argument.is_some_and(|length| length.parse::<usize>().is_ok()) => self.hex(2 * length(32)?),
             _ => return Ok(None),
         }))

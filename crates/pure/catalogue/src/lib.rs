@@ -25,6 +25,7 @@ mod host_access;
 mod limits;
 mod loading;
 mod routes;
+mod shell;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -33,6 +34,7 @@ mod yaml_edit;
 pub use bodies::{CatalogueList, CatalogueRow, TemplateAnswers, TemplateProject};
 pub use catalogue::Catalogue;
 pub use generator::Generator;
+pub use shell::is_session_variable;
 
 /// The error is a reason for people, which holds no secret.
 type Result<T> = std::result::Result<T, String>;

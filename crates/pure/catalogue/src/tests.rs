@@ -165,8 +165,6 @@ fn a_project_has_no_files_until_its_questions_are_answered() {
     assert_eq!(done.urls, ["https://shop.test"]);
     answers.domain = "a.test,b.test".to_owned();
     assert!(answered(compose, &config, &answers).is_err());
-    let unloadable = project("services: {web: {image: web, privileged: true, volumes: ['${FOLDER:?}:/a']}}", "");
-    assert_eq!(unloadable.template.host_access, ["its requests are unknown until it has your answers"]);
 }
 
 #[test]
@@ -194,6 +192,8 @@ fn a_template_writes_and_reads_nothing_outside_its_folder() {
         "volumes: ['../project/a:/a']}}",
         "volumes: ['../files/../../a:/a']}}",
         "env_file: [{path: /etc/a, required: false}]}}",
+        "volumes: ['${PWD}/../../.ssh:/a']}}",
+        "develop: {watch: [{path: .., action: rebuild}]}}}",
         "build: ..}}",
         "build: {context: ., dockerfile: /etc/a}}}",
         "secrets: [a]}}\nsecrets: {a: {file: ~/.ssh/key}}",
@@ -256,4 +256,85 @@ fn a_search_finds_plain_descriptions_and_names_the_bad_templates() {
     let described = Vec::from_iter(found.templates.iter().map(|row| [row.title.as_str(), row.description.as_str()]));
     assert_eq!((described, found.skipped.len()), (vec![["Good", "Web statistics"]], 0));
     assert!(catalogue.list("charts mail").templates.is_empty());
+}
+
+#[test]
+fn a_template_loads_no_file_of_another_project_and_no_second_file_of_its_own() {
+    let config = "config.mounts = [{filePath = 'a.yml', content = 'services: {db: {image: db}}'}]";
+    let reason = refusal(&format!("{WEB}include: [{{path: files/a.yml, project_directory: ../shop}}]"), config);
+    assert!(reason.contains("it reads .env, which is outside its folder"), "{reason}");
+    let reason = refusal(&format!("{WEB}include: [files/a.yml]"), config);
+    assert!(reason.contains("it loads files/a.yml"), "{reason}");
+}
+
+#[test]
+fn the_shell_decides_no_path_and_no_request_to_the_host() {
+    for entry in [
+        "volumes: ['./${USER:+../../.ssh}:/a']",
+        "env_file: '${OLDPWD:-.}/.env'",
+        "build: './${ANY+..}'",
+        "pid: '${UNSET:-${USER:+host}}'",
+    ] {
+        // The shell wins over `.env`, so a value there does not help.
+        let reason = refusal(&format!("services: {{web: {{image: web, {entry}}}}}"), "config.env.USER = ''");
+        assert!(reason.contains("would decide its key"), "{entry}: {reason}");
+    }
+    let compose = "services: {web: {image: web, environment: ['A=${USER:+$CLOUD_KEY} $$ESCAPED', BARE]}}";
+    let named = project(compose, "").shell_variables;
+    assert_eq!(["CLOUD_KEY", "BARE", "ESCAPED"].map(|name| named.contains(&name.to_owned())), [true, true, false]);
+}
+
+#[test]
+fn a_mount_below_pwd_is_no_folder_of_the_host() {
+    assert_eq!(project(&format!("{WEB}    volumes: ['${{PWD}}/data:/a']"), "").template.host_access, [""; 0]);
+}
+
+#[test]
+fn a_template_that_loads_only_with_its_answers_is_not_called_harmless_and_the_answers_are_masked() {
+    let compose = format!("{WEB}    privileged: true\n    volumes: ['${{FOLDER:?}}:/a']");
+    let open = project(&compose, "").template.host_access;
+    assert!(open.concat().contains("only when its questions are answered"), "{open:?}");
+    let values = BTreeMap::from([("FOLDER".to_owned(), "/srv/honey".to_owned())]);
+    let done = answered(&compose, "", &TemplateAnswers { values, ..TemplateAnswers::default() }).unwrap();
+    let wanted = ["web reads and writes the host's ***", "web is privileged, which gives it the whole host"];
+    assert_eq!(done.template.host_access, wanted);
+}
+
+#[test]
+fn the_less_common_requests_to_the_host_are_listed() {
+    for (entry, wanted) in [
+        ("network_mode: shop_default", "joins the network shop_default"),
+        ("pid: 'container:db'", "shares the processes of the container db"),
+        ("build: .", "other stacks may get as web"),
+        ("build: {tags: [postgres]}", "other stacks may get as postgres"),
+        ("build: {network: host}", "builds on the host's network"),
+        ("sysctls: [net.ipv4.ip_forward=1]", "kernel parameter net.ipv4.ip_forward"),
+        ("logging: {driver: syslog}", "sends its logs elsewhere"),
+        ("cgroup_parent: a", "control group"),
+        ("oom_score_adj: -500", "out of memory"),
+        ("oom_kill_disable: true", "out of memory"),
+        ("volumes: ['/var/run/:/a:ro']", "the daemon's socket"),
+        ("volumes: ['data:/a']\nvolumes: {data: {driver: sshfs}}", "uses the driver sshfs"),
+    ] {
+        let lines = project(&format!("{WEB}    {entry}"), "").template.host_access;
+        assert!(lines.concat().contains(wanted), "{entry}: {lines:?}");
+    }
+}
+
+#[test]
+fn long_lists_and_invalid_templates_count_against_the_limits() {
+    let mounts = String::from_iter((0..500).map(|number| format!("'/srv/{number}:/{number}',")));
+    assert!(refusal(&format!("{WEB}    volumes: [{mounts}]"), "").contains("over 8 KiB"));
+    let invalid = "x".repeat(1 << 20);
+    let paths = (0..33).map(|number| format!("/c/blueprints/{number}/meta.json"));
+    let files = paths.fold(MemoryFiles::new(), |files, path| files.with_file(&path, &invalid));
+    assert!(Catalogue::read(&files, "/c", "c").map(drop).unwrap_err().contains("32 MiB"));
+}
+
+#[test]
+fn an_invalid_name_does_not_displace_a_template() {
+    let files = with_template(with_template(MemoryFiles::new(), "app", WEB, ""), "app ", WEB, "");
+    let list = Catalogue::read(&files, "/c", "c").unwrap().list("");
+    assert_eq!(list.templates[0].name, "app");
+    assert_eq!(Vec::from_iter(list.skipped.keys()), ["\"app \""]);
 }

@@ -10,6 +10,8 @@ use crate::{Result, limits};
 
 /// The domain in a project whose user has not named one.
 pub(crate) const STAND_IN_DOMAIN: &str = "example.com";
+/// Shorter values, such as a port or the answer `host`, are not masked. They would match words of the message itself.
+const MIN_MASKED_BYTES: usize = 6;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Section {
@@ -36,6 +38,8 @@ pub(crate) struct Values<'a> {
     /// The variables that are being expanded. A variable does not see itself.
     open: Vec<Key<'a>>,
     secrets: Vec<String>,
+    /// The user's answers, which are masked like the secrets.
+    pub(crate) answers: Vec<String>,
     bytes: usize,
     /// A variable has got the user's domain, so further variables get names below it.
     is_domain_taken: bool,
@@ -54,6 +58,7 @@ impl<'a> Values<'a> {
             expanded: BTreeMap::new(),
             open: Vec::new(),
             secrets: Vec::new(),
+            answers: Vec::new(),
             bytes: 0,
             is_domain_taken: false,
             uses_domain: false,
@@ -90,7 +95,8 @@ impl<'a> Values<'a> {
             return Err(format!("its variables are nested more than {} levels deep", limits::NESTING));
         }
         self.open.push(key);
-        // A variable that is only a helper gets its own value, even if another variable has the helper's name.
+        // If the whole text is a helper, as in `key = "${password}"`, the helper generates a new value. It does so even
+        // if the template also has a variable called `password`.
         let own = match text.strip_prefix("${").and_then(|text| text.strip_suffix('}')) {
             Some("domain") if section == Section::Variables => Some(self.next_domain(name)),
             Some(helper) if section == Section::Variables && !helper.contains('}') => self.generate(helper)?,
@@ -107,7 +113,8 @@ impl<'a> Values<'a> {
     }
 
     pub(crate) fn without_secrets(&self, text: &str) -> String {
-        self.secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
+        let masked = self.answers.iter().chain(&self.secrets).filter(|secret| secret.len() >= MIN_MASKED_BYTES);
+        masked.fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
     }
 
     fn evaluate(&mut self, expression: &'a str, place: Place) -> Result<Option<String>> {

@@ -5,10 +5,11 @@ use std::ops::Range;
 
 use skep_compose::{Node, read_yaml, write_yaml};
 
-/// Returns a text that has the value `new`. `old` is the value of `text`.
+/// Edits the YAML `text`, which parses as `old`, so that it parses as `new`.
 ///
-/// Only the lines of changed entries are replaced. That gives another value in some files, for example if a changed
-/// mapping is written in braces or has an anchor that others use. Such a file is written anew, without its comments.
+/// It replaces only the lines of the changed entries, and parses the result. The result can differ from `new`, for
+/// example if a changed mapping is written in braces, or has an anchor that other entries use. In that case the whole
+/// file is generated from `new`, and loses its comments.
 pub(crate) fn rewrite(text: &str, old: &Node, new: &Node) -> String {
     let lines = Vec::from_iter(text.lines());
     let mut replacements = Vec::new();

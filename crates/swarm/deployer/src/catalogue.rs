@@ -1,7 +1,8 @@
 //! Reads a catalogue of templates on a manager, from a git repository or from a folder of the host.
 //!
 //! Each use asks the repository for its commit. The last catalogue from git stays in memory, so it is fetched again
-//! only when the commit has changed.
+//! only when the commit has changed. A folder is read for each use, by one request at a time. Requests share one
+//! catalogue while the folder is unchanged, so that its templates are in memory and are converted only once.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -22,6 +23,7 @@ use crate::git::Remote;
 #[derive(Default)]
 pub(crate) struct Catalogues {
     last: Mutex<Option<FetchedCatalogue>>,
+    last_of_folder: Arc<Mutex<Option<Arc<Catalogue>>>>,
 }
 
 struct FetchedCatalogue {
@@ -34,8 +36,7 @@ impl Catalogues {
     pub(crate) async fn read(&self, git_folder: &Path, source: &str) -> Result<Arc<Catalogue>, NodeError> {
         let source = source.to_owned();
         if source.starts_with('/') {
-            let catalogue = blocking(move || Catalogue::read(&HostFiles, &source, &source)).await;
-            return catalogue.map(Arc::new).map_err(NodeError::BadRequest);
+            return self.read_folder(source).await.map_err(NodeError::BadRequest);
         }
         let address = GitAddress::parse(&source).map_err(|invalid| NodeError::BadRequest(invalid.0))?;
         let unreadable =
@@ -55,6 +56,17 @@ impl Catalogues {
             Ok(FetchedCatalogue { source, commit: commit.hash.clone(), catalogue })
         });
         Ok(last.insert(read.await.map_err(NodeError::BadRequest)?).catalogue.clone())
+    }
+
+    async fn read_folder(&self, folder: String) -> Result<Arc<Catalogue>, String> {
+        // The thread owns the lock, because it goes on reading if the request is cancelled.
+        let mut last = self.last_of_folder.clone().lock_owned().await;
+        blocking(move || {
+            let read = Arc::new(Catalogue::read(&HostFiles, &folder, &folder)?);
+            let unchanged = last.take().filter(|known| *known == read);
+            Ok(last.insert(unchanged.unwrap_or(read)).clone())
+        })
+        .await
     }
 }
 
@@ -96,5 +108,22 @@ impl Files for HostFiles {
 
     fn variable(&self, _: &str) -> Option<String> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_share_a_catalogue_until_its_folder_changes() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join("blueprints")).unwrap();
+        let catalogues = Catalogues::default();
+        let read = || catalogues.read_folder(folder.path().display().to_string());
+        let first = read().await.unwrap();
+        assert!(Arc::ptr_eq(&first, &read().await.unwrap()));
+        fs::create_dir(folder.path().join("blueprints/empty")).unwrap();
+        assert_eq!(read().await.unwrap().list("").skipped.len(), 1);
     }
 }

@@ -58,8 +58,9 @@ fn a_template_of_a_catalogue_is_found_asks_for_what_it_lacks_and_answers_on_its_
     commit(&catalogue, "Second");
     has(&catalogue.exits(1, "skep new diary"), &["skep new notes", "Other people"]);
 
-    has(&catalogue.exits(1, "skep new notes ../notes"), &["pass --domain", "export TOKEN"]);
-    let told = catalogue.exits(0, "TOKEN=honey skep new notes ../notes --domain notes.test");
+    has(&catalogue.exits(1, "skep new notes ../notes"), &["pass --domain", "export SKEP_ANSWER_TOKEN"]);
+    has(&catalogue.exits(1, "TOKEN=honey skep new notes ../notes --domain notes.test"), &["unset TOKEN"]);
+    let told = catalogue.exits(0, "SKEP_ANSWER_TOKEN=honey skep new notes ../notes --domain notes.test");
     has(&told, &["web has the capability NET_ADMIN", "https://notes.test"]);
     let project = Project { shell: &shell, name: "notes" };
     let key = project.sh("sed -n s/^KEY=//p .env").ok();

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
 use hyper::StatusCode;
-use skep_catalogue::{Catalogue, CatalogueList, CatalogueRow, Generator, TemplateAnswers, TemplateProject};
+use skep_catalogue::{
+    Catalogue, CatalogueList, CatalogueRow, Generator, TemplateAnswers, TemplateProject, is_session_variable,
+};
 use skep_compose::path;
 use skep_model::text::plain;
 use skep_os::clock::now;
@@ -18,6 +20,9 @@ use crate::{consent, system};
 
 pub(super) const ORIGIN: &str = "Other people write the catalogue, and skep has not tested it.";
 const WITHOUT_SWARM: &str = "A catalogue needs no swarm if you clone it, and pass its folder to --catalogue.";
+/// `SKEP_ANSWER_TOKEN` answers the question for `TOKEN`. Without a prefix, a template could ask for any of the shell's
+/// secrets.
+const ANSWER_PREFIX: &str = "SKEP_ANSWER_";
 
 pub(super) enum Source {
     /// A folder of this machine.
@@ -82,7 +87,9 @@ pub(super) async fn write(source: &Source, name: &str, folder: &Path, domain: St
     folder::check_unused(folder)?;
     let described = description(&project.template);
     output::to_stdout(&described);
+    let is_in_shell = |name: &str| std::env::var_os(name).is_some();
     if project.files.is_empty() {
+        check_shell(&project, is_in_shell)?;
         ask(&project, &mut answers)?;
         project = source.project(name, &answers).await?.context("the template has just left the catalogue")?;
         ensure!(!project.files.is_empty(), "nothing was written, because an answer is empty");
@@ -91,9 +98,9 @@ pub(super) async fn write(source: &Source, name: &str, folder: &Path, domain: St
             output::to_stdout(&description(&project.template));
         }
     }
+    check_shell(&project, is_in_shell)?;
     folder::write(folder, &project.files, &project.private_files)?;
-    let is_from_shell = |name: &&String| !answers.values.contains_key(*name) && std::env::var_os(name).is_some();
-    for name in project.shell_variables.iter().filter(is_from_shell) {
+    for name in project.shell_variables.iter().filter(|name| is_in_shell(name)) {
         output::to_stderr(&Line::warning(&format!("a deploy would give the template your shell's variable {name}")));
     }
     if !project.urls.is_empty() {
@@ -101,6 +108,18 @@ pub(super) async fn write(source: &Source, name: &str, folder: &Path, domain: St
     }
     println!("Its settings and passwords are in .env. Read compose.yaml, and run `skep deploy` in that folder.");
     Ok(true)
+}
+
+/// Fails if a deploy from this shell would give the template a variable that may be a secret, or may change a path.
+fn check_shell(project: &TemplateProject, is_in_shell: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+    let names = project.shell_variables.iter().map(String::as_str);
+    let taken = plain(&Vec::from_iter(names.filter(|name| !is_session_variable(name) && is_in_shell(name))).join(" "));
+    ensure!(
+        taken.is_empty(),
+        "nothing was written, because a deploy would give the template variables of your shell: run `unset {taken}`, \
+         and try again. Put the values that the template should get into its .env"
+    );
+    Ok(())
 }
 
 fn description(row: &CatalogueRow) -> Vec<Line> {
@@ -114,21 +133,21 @@ fn description(row: &CatalogueRow) -> Vec<Line> {
     lines
 }
 
-/// Takes each lacking value from the shell's variable of that name, and asks for the rest.
+/// Takes the answers that the user has exported with [`ANSWER_PREFIX`], and asks for the rest.
 fn ask(project: &TemplateProject, answers: &mut TemplateAnswers) -> anyhow::Result<()> {
     let mut open = Vec::new();
     for (name, reason) in &project.lacks_values {
-        match std::env::var(name).ok().filter(|value| !value.is_empty()) {
+        match std::env::var(format!("{ANSWER_PREFIX}{name}")).ok().filter(|value| !value.is_empty()) {
             Some(value) => {
-                println!("{} is taken from your shell.", plain(name));
                 answers.values.insert(name.clone(), value);
             }
             None => open.push((name, reason)),
         }
     }
     let domain = project.lacks_domain.then(|| "pass --domain with the domain of its site".to_owned());
-    let steps =
-        Vec::from_iter(domain.into_iter().chain(open.iter().map(|(name, _)| format!("export {}", plain(name)))));
+    let steps = Vec::from_iter(
+        domain.into_iter().chain(open.iter().map(|(name, _)| format!("export {ANSWER_PREFIX}{}", plain(name)))),
+    );
     ensure!(
         steps.is_empty() || consent::has_terminal(),
         "nothing was written, because the template needs more and there is no terminal to ask on: {}",
@@ -143,4 +162,18 @@ fn ask(project: &TemplateProject, answers: &mut TemplateAnswers) -> anyhow::Resu
         answers.values.insert(name.clone(), rpassword::prompt_password(prompt)?);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_gets_no_secret_of_the_shell() {
+        let shell_variables = ["CLOUD_KEY", "LANG", "PORT"].map(str::to_owned).to_vec();
+        let project = TemplateProject { shell_variables, ..TemplateProject::default() };
+        let error = check_shell(&project, |name| name != "PORT").unwrap_err();
+        assert!(error.to_string().contains("`unset CLOUD_KEY`"), "{error}");
+        check_shell(&project, |name| name == "LANG").unwrap();
+    }
 }

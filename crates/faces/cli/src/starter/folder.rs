@@ -1,7 +1,7 @@
 //! Writes the files of a new project into a folder. It replaces no file, and writes through no symbolic link.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Component, Path};
 
@@ -32,13 +32,14 @@ fn check_new(folder: &Path, name: &str) -> anyhow::Result<()> {
 pub(super) fn write(folder: &Path, files: &BTreeMap<String, String>, private: &[String]) -> anyhow::Result<()> {
     check_unused(folder)?;
     files.keys().try_for_each(|name| check_new(folder, name))?;
-    let mut builder = DirBuilder::new();
-    // A mounted file keeps its mode in the container, whose user must read it. So the folder guards its secrets.
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, if private.len() > 1 { 0o700 } else { 0o777 });
-    builder.recursive(true).create(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-
     let ignored = folder.join(".gitignore");
+    ensure!(!ignored.is_symlink(), "nothing was written, because {} is a link: name a new folder", ignored.display());
+    fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    #[cfg(unix)]
+    if private.iter().any(|name| name != ".env") {
+        close_to_others(folder)?;
+    }
+
     let separator = if ignored.exists() { "\n" } else { "" };
     write_file(
         &ignored,
@@ -55,6 +56,29 @@ pub(super) fn write(folder: &Path, files: &BTreeMap<String, String>, private: &[
     let more = if files.len() > MAX_NAMED { format!(" and {} more", files.len() - MAX_NAMED) } else { String::new() };
     println!("Wrote {named}{more} in {}.", folder.display());
     Ok(())
+}
+
+/// Gives an empty folder the mode 0700, and fails for a folder in use that other users can enter.
+///
+/// A mounted file keeps its mode in the container, whose user must read it. So the folder guards the file's secrets.
+#[cfg(unix)]
+fn close_to_others(folder: &Path) -> anyhow::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+
+    const GROUP_AND_OTHERS: u32 = 0o077;
+    let shown = folder.display();
+    let unreadable = || format!("cannot read {shown}");
+    let is_open = fs::metadata(folder).with_context(unreadable)?.permissions().mode() & GROUP_AND_OTHERS != 0;
+    if !is_open {
+        return Ok(());
+    }
+    ensure!(
+        fs::read_dir(folder).with_context(unreadable)?.next().is_none(),
+        "nothing was written, because other users could read the project's secrets in {shown}: name a new folder, or \
+         run `chmod 700 {shown}`"
+    );
+    fs::set_permissions(folder, fs::Permissions::from_mode(0o700))
+        .with_context(|| format!("cannot change the mode of {shown}"))
 }
 
 fn write_file(path: &Path, text: &str, options: &OpenOptions) -> anyhow::Result<()> {
@@ -77,6 +101,25 @@ mod tests {
         for name in ["../a", "files/a", &format!("{}/a", outside.path().display())] {
             assert!(write(&folder, &BTreeMap::from([(name.to_owned(), String::new())]), &[]).is_err(), "{name}");
         }
+        std::os::unix::fs::symlink("../a", folder.join(".gitignore")).unwrap();
+        assert!(write(&folder, &BTreeMap::new(), &[".env".to_owned()]).is_err());
         assert!(!outside.path().join("a").exists());
+    }
+
+    #[test]
+    fn mounted_secrets_are_only_written_into_a_folder_that_others_cannot_enter() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let root = tempfile::tempdir().unwrap();
+        let private = ["files/key".to_owned()];
+        let files = BTreeMap::from([(private[0].clone(), "honey".to_owned())]);
+        let mode = |name: &str| fs::metadata(root.path().join(name)).unwrap().permissions().mode() & 0o777;
+        fs::create_dir(root.path().join("usual")).unwrap();
+        write(&root.path().join("parent/shop"), &files, &private).unwrap();
+        assert_eq!([mode("parent"), mode("parent/shop")], [mode("usual"), 0o700]);
+
+        fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        assert!(write(root.path(), &files, &private).unwrap_err().to_string().contains("chmod 700"));
+        assert!(!root.path().join("files").exists());
     }
 }
