@@ -106,6 +106,10 @@ impl Link {
     pub fn batch(&self, pointers: &[Pointer], login: Option<&Login>) -> Result<Request, Failure> {
         let body = json!({"operation": "download", "transfers": ["basic"], "objects": pointers});
         let request = self.request("/objects/batch", login)?.with_header("Accept", MEDIA_TYPE);
+        // With a `?` or `#`, a commit's `.lfsconfig` could send a POST with the token to any path of the forge's API.
+        if self.href.contains(['?', '#']) {
+            return Err(Failure::lasting("the LFS server's address cannot have a ? or #"));
+        }
         Ok(Request { body: Some(body), ..request.with_header("Content-Type", MEDIA_TYPE) })
     }
 }
@@ -199,6 +203,12 @@ mod tests {
         assert_eq!(named.unwrap(), "https://other.test/lfs/objects/batch Accept", "it gets no credentials");
         let by_ssh = batch("ssh://git@git.test:2222/ada/a.git", "");
         assert_eq!(by_ssh.unwrap(), "-p 2222 -- git@git.test git-lfs-authenticate ada/a.git download");
+        for end in ["?", "#", "/objects/batch?a="] {
+            assert!(
+                batch("https://git.test/a", &format!("lfs.url\nhttps://git.test/api/v1/x{end}\0")).is_err(),
+                "{end}"
+            );
+        }
         for (url, listing) in [("git@git.test:a;b", ""), ("/srv/a", ""), ("/srv/a", "lfs.url\nfile:///srv/lfs\0")] {
             assert!(batch(url, listing).is_err(), "{url}");
         }
