@@ -6,7 +6,7 @@ mod lists;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::Timestamp;
@@ -23,6 +23,12 @@ use crate::statuses::OWN_PREFIX;
 const MAX_WAIT_FOR_START: Duration = Duration::from_mins(10);
 /// A commit whose CI has not ended is stuck after this time.
 const MAX_WAIT_FOR_END: Duration = Duration::from_hours(2);
+/// A commit is stuck when the forge has been busy or away for this time.
+const MAX_WAIT_FOR_FORGE: Duration = Duration::from_mins(5);
+/// The pause between two questions about a commit in trouble is the age of the trouble, divided by this number.
+const AGE_PER_PAUSE: u32 = 4;
+/// Longest such pause. It keeps a commit below GitHub's rate limit for clients without a token.
+const MAX_PAUSE: Duration = Duration::from_mins(5);
 /// Limit of the pages of one list.
 const MAX_PAGES: u32 = 20;
 /// Number of checks that a reason names.
@@ -91,7 +97,7 @@ impl<'a> Reading<'a> {
     }
 
     pub fn verdict(mut self) -> Verdict {
-        self.checks.retain(|(_, check)| !check.name.starts_with(OWN_PREFIX));
+        self.checks.retain(|(_, check)| !check.name.starts_with(OWN_PREFIX) && check.progress != Progress::Ignored);
         self.checks.sort_by_key(|(_, check)| check.id);
         // A later run replaces an earlier run. But two workflows can have jobs of one name, so a job replaces its
         // namesake only if the workflow runs show the failure of either job.
@@ -102,7 +108,7 @@ impl<'a> Reading<'a> {
         }));
         let names = |progress| {
             let checks = newest.values().filter(|check| check.progress == progress);
-            Vec::from_iter(checks.map(|check| check.name.clone()))
+            Vec::from_iter(BTreeSet::from_iter(checks.map(|check| check.name.clone())))
         };
         match [Progress::Failed, Progress::Running, Progress::Passed].map(names) {
             [failed, ..] if !failed.is_empty() => Verdict::Failed(failed),
@@ -113,9 +119,58 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Returns what holds a commit's deploy, or `None` if its CI has passed. `old` is the stack's present hold.
-pub fn hold(old: Option<&CiHold>, commit: &str, verdict: &Result<Verdict, Failure>, now: Timestamp) -> Option<CiHold> {
-    let since = old.filter(|old| old.commit == commit).map_or(now, |old| old.since);
+/// The leader's memory of its questions about one stack's CI. Forges limit the rate of requests, so the leader asks
+/// less and less often about a commit in trouble: one that is stuck, or whose result cannot be read.
+#[derive(Default)]
+pub struct Polling {
+    trouble: Option<Trouble>,
+}
+
+struct Trouble {
+    commit: String,
+    since: Timestamp,
+    asked_at: Timestamp,
+}
+
+impl Polling {
+    fn trouble_of(&self, commit: &str) -> Option<&Trouble> {
+        self.trouble.as_ref().filter(|trouble| trouble.commit == commit)
+    }
+
+    /// Whether it is too early to ask about the commit again.
+    pub fn is_paused(&self, commit: &str, now: Timestamp) -> bool {
+        self.trouble_of(commit).is_some_and(|trouble| {
+            let pause = (trouble.asked_at.since(trouble.since) / AGE_PER_PAUSE).min(MAX_PAUSE);
+            (trouble.asked_at..trouble.asked_at.plus(pause)).contains(&now)
+        })
+    }
+
+    /// Records the forge's answer. Returns what holds the commit's deploy, or `None` if its CI has passed. `old` is
+    /// the stack's present hold.
+    pub fn hold(
+        &mut self,
+        old: Option<&CiHold>,
+        commit: &str,
+        verdict: &Result<Verdict, Failure>,
+        now: Timestamp,
+    ) -> Option<CiHold> {
+        let since = self.trouble_of(commit).map_or(now, |trouble| trouble.since);
+        let hold = next_hold(old, commit, verdict, now.since(since), now);
+        let is_in_trouble = verdict.is_err() || hold.as_ref().is_some_and(|hold| hold.is_stuck);
+        self.trouble = is_in_trouble.then(|| Trouble { commit: commit.to_owned(), since, asked_at: now });
+        hold
+    }
+}
+
+fn next_hold(
+    old: Option<&CiHold>,
+    commit: &str,
+    verdict: &Result<Verdict, Failure>,
+    age_of_trouble: Duration,
+    now: Timestamp,
+) -> Option<CiHold> {
+    let old = old.filter(|old| old.commit == commit);
+    let since = old.map_or(now, |old| old.since);
     let (reason, is_stuck) = match verdict {
         Ok(Verdict::Passed) => return None,
         Ok(Verdict::Failed(names)) => (format!("its CI has failed: {}", listed(names)), true),
@@ -129,7 +184,12 @@ pub fn hold(old: Option<&CiHold>, commit: &str, verdict: &Result<Verdict, Failur
             (format!("no CI has reported a result within {}. {advice}", in_words(MAX_WAIT_FOR_START)), true)
         }
         Ok(Verdict::Absent) => ("no CI has reported a result yet".to_owned(), false),
-        Err(failure) => (format!("the result of its CI cannot be read: {}", failure.reason), true),
+        // A busy forge neither ends an alert nor raises a second one.
+        Err(failure) if failure.is_temporary && old.is_some_and(|old| old.is_stuck) => return old.cloned(),
+        Err(failure) => {
+            let is_stuck = !failure.is_temporary || age_of_trouble >= MAX_WAIT_FOR_FORGE;
+            (format!("the result of its CI cannot be read: {}", failure.reason), is_stuck)
+        }
     };
     Some(CiHold { commit: commit.to_owned(), reason, since, is_stuck })
 }

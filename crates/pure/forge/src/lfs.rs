@@ -18,6 +18,8 @@ pub const POINTER_BYTES: Range<u64> = 120..1024;
 pub const BATCH_SIZE: usize = 100;
 const VERSIONS: [&str; 2] = ["version https://git-lfs.github.com/spec/", "version https://hawser.github.com/spec/"];
 const MEDIA_TYPE: &str = "application/vnd.git-lfs+json";
+/// A link may not set these headers, which decide what site gets a request, and where the request ends.
+const RESERVED_HEADERS: [&str; 3] = ["host", "content-length", "transfer-encoding"];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Pointer {
@@ -71,9 +73,7 @@ pub fn discover(repository: &GitAddress, listing: &str) -> Result<Discovery, Str
     // The server's shell reads the path.
     let is_plain = |path: &str| path.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-~+".contains(letter));
     match Parts::of(repository) {
-        Some(Parts { transport: Transport::Https | Transport::Http, .. }) => {
-            known(format!("{}.git/info/lfs", repository.url.trim_end_matches('/').trim_end_matches(".git")))
-        }
+        Some(Parts { transport: Transport::Https | Transport::Http, .. }) => known(usual_address(repository)),
         Some(Parts { transport: Transport::Ssh, user, host, port, path, .. }) if is_plain(path) => {
             let mut arguments = port.map_or_else(Vec::new, |port| vec!["-p".to_owned(), port.to_string()]);
             let destination = if user.is_empty() { host.to_owned() } else { format!("{user}@{host}") };
@@ -84,13 +84,26 @@ pub fn discover(repository: &GitAddress, listing: &str) -> Result<Discovery, Str
     }
 }
 
+/// Returns the address of the LFS server that follows from a repository's HTTP address.
+fn usual_address(repository: &GitAddress) -> String {
+    format!("{}.git/info/lfs", repository.url.trim_end_matches('/').trim_end_matches(".git"))
+}
+
 impl Link {
+    /// Returns the login for this LFS server and for its links. Only the usual LFS server of a repository on the
+    /// login's own server gets it, because a commit can name any other address.
+    pub fn login<'a>(&self, repository: &GitAddress, login: Option<&'a Login>) -> Option<&'a Login> {
+        let is_usual = self.href.trim_end_matches('/') == usual_address(repository);
+        login.filter(|login| is_usual && Url::parse(&self.href).is_ok_and(|url| login.is_for(&url)))
+    }
+
     /// Only the server of `login` gets the credentials.
     fn request(&self, suffix: &str, login: Option<&Login>) -> Result<Request, Failure> {
         let href = if suffix.is_empty() { &self.href } else { self.href.trim_end_matches('/') };
         let url = Url::parse(&format!("{href}{suffix}")).ok().filter(is_web_address);
         let url = url.ok_or_else(|| Failure::lasting("the LFS server's address is not a plain HTTP or HTTPS URL"))?;
         let mut headers = Vec::from_iter(self.header.clone().unwrap_or_default());
+        headers.retain(|(name, _)| !RESERVED_HEADERS.iter().any(|reserved| name.eq_ignore_ascii_case(reserved)));
         match login {
             // Gitea copies the client's own `Authorization` into each link, wherever the link leads.
             Some(login) if !login.is_for(&url) => headers.retain(|(_, value)| !login.is_in(value)),
@@ -102,11 +115,11 @@ impl Link {
         Ok(Request { url, headers, body: None })
     }
 
-    /// Returns the request that asks this LFS server for the addresses of files.
+    /// Returns the request that asks this LFS server for the addresses of files. `login` is from [`Self::login`].
     pub fn batch(&self, pointers: &[Pointer], login: Option<&Login>) -> Result<Request, Failure> {
         let body = json!({"operation": "download", "transfers": ["basic"], "objects": pointers});
         let request = self.request("/objects/batch", login)?.with_header("Accept", MEDIA_TYPE);
-        // With a `?` or `#`, a commit's `.lfsconfig` could send a POST with the token to any path of the forge's API.
+        // With a `?` or `#`, a commit could send a POST to any path of a server.
         if self.href.contains(['?', '#']) {
             return Err(Failure::lasting("the LFS server's address cannot have a ? or #"));
         }
@@ -144,7 +157,7 @@ impl Batch {
         answer.json("read its LFS files")
     }
 
-    /// Returns the request that downloads a file.
+    /// Returns the request that downloads a file. `login` is the one that the batch was asked with.
     pub fn download(&self, pointer: &Pointer, login: Option<&Login>) -> Result<Request, Failure> {
         match self.objects.iter().find(|object| object.oid == pointer.oid) {
             Some(Object { actions: Some(Actions { download: Some(link) }), error: None, authenticated, .. }) => {
@@ -228,8 +241,28 @@ mod tests {
         assert_eq!(headers(link("https://other.test/1", Value::Null)).unwrap(), "");
         let copied = json!({"Authorization": basic, "X-Token": "hunter2", "X-Signature": "s"});
         assert_eq!(headers(link("https://other.test/1", copied)).unwrap(), "s");
+        let reserved = json!({"HOST": "other.test", "Content-Length": "9", "transfer-encoding": "chunked"});
+        assert_eq!(headers(link("https://git.test/1", reserved)).unwrap(), basic);
         assert!(headers(link("file:///etc/hosts", Value::Null)).is_err());
         let missing = headers(json!({"oid": pointer().oid, "error": {"code": 404, "message": "hunter2"}}));
         assert!(missing.unwrap_err().reason.starts_with("the LFS server does not have it"));
+    }
+
+    #[test]
+    fn only_the_usual_lfs_server_of_a_repository_on_the_own_server_gets_the_login() {
+        let own = login("https://git.test/a");
+        for (repository, listing, gets_login) in [
+            ("https://git.test/a", "", true),
+            ("https://git.test/theme.git", "", true),
+            ("https://git.test/a", "lfs.url\nhttps://git.test/a.git/info/lfs/\0", true),
+            ("https://git.test/a", "lfs.url\nhttps://git.test/api/v1/x\0", false),
+            ("https://git.test/a", "lfs.url\nhttps://other.test/a.git/info/lfs\0", false),
+            ("https://other.test/a", "", false),
+            ("https://other.test/a", "lfs.url\nhttps://git.test/a.git/info/lfs\0", false),
+        ] {
+            let repository = GitAddress::parse(repository).unwrap();
+            let Ok(Discovery::Known(server)) = discover(&repository, listing) else { panic!("no server") };
+            assert_eq!(server.login(&repository, Some(&own)).is_some(), gets_login, "{server:?}");
+        }
     }
 }

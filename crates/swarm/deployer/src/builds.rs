@@ -110,13 +110,32 @@ async fn follow(starting: Starting<'_>, mut log: Option<BuildLog>) -> Result<Str
     id.ok_or_else(|| Failure::Final("the build ended without an image".to_owned()))
 }
 
-/// Records in the commit which of its files the build uses. A file that cannot be read fails the build later. Blocks.
-pub(crate) fn note_files(commit: &Commit, build: &Build) {
-    let _ = prepare(commit, build, &[], false);
+/// Records in the commit which of its files the builds use. Returns false if a file cannot be read, which fails its
+/// build later. Blocks.
+pub(crate) fn note_files(commit: &Commit, builds: &[Build]) -> bool {
+    // Unlike `all`, this goes on after an error, so that one load finds what each build misses.
+    builds.iter().filter(|build| describe(commit, build, &[], false).is_err()).count() == 0
+}
+
+/// Whether the commit has all that the builds need, with the files of Git LFS in their contexts. Blocks.
+pub(crate) fn can_start(commit: &Commit, builds: &[Build]) -> bool {
+    builds.iter().filter(|build| prepare(commit, build, &[], false).is_err()).count() == 0
 }
 
 /// Returns the request's parameters, and the folders of its archive. Blocks.
 fn prepare(
+    commit: &Commit,
+    build: &Build,
+    names: &[String],
+    pull: bool,
+) -> Result<(Query, Vec<(String, Part)>), String> {
+    let (query, parts) = describe(commit, build, names, pull)?;
+    parts.iter().try_for_each(|(_, part)| part.check_lfs_files(commit))?;
+    Ok((query, parts))
+}
+
+/// Like [`prepare`], but the files of Git LFS in a context need not have been downloaded.
+fn describe(
     commit: &Commit,
     build: &Build,
     names: &[String],

@@ -17,7 +17,7 @@ use skep_model::deploys::stack::git::CommitFiles;
 use skep_node::NodeError;
 use skep_os::locked;
 
-use crate::git::{Fetched, GitError, Head, Remote};
+use crate::git::{Fetched, GitError, Head, MAX_FETCH_BYTES, Remote};
 
 pub(crate) const ROOT: &str = "/repository";
 /// Limit of the files and folders in a commit.
@@ -57,6 +57,8 @@ pub(crate) struct Repository {
 #[derive(Default, PartialEq)]
 pub(crate) struct Missing {
     pub(crate) submodules: BTreeSet<String>,
+    /// True if a path inside one of the submodules was asked for, such as that of an optional env file.
+    pub(crate) is_submodule_entered: bool,
     /// By the index of their repository, and their path.
     pub(crate) lfs_files: BTreeMap<usize, BTreeMap<String, Pointer>>,
 }
@@ -73,6 +75,8 @@ pub(crate) struct Commit {
     repositories: Vec<Repository>,
     /// The sizes of all files together.
     bytes: u64,
+    /// The compressed bytes that further submodules may have.
+    pub(crate) allowance: u64,
     /// It is set only during [`Self::note_missing`].
     missing: Mutex<Option<Missing>>,
 }
@@ -99,24 +103,26 @@ impl Object {
 
 impl Commit {
     pub(crate) async fn fetch(remote: Remote, head: &Head) -> Result<Self, GitError> {
-        let Fetched { hash, subject, listing } = remote.fetch(head).await?;
+        let fetched = remote.fetch(head, MAX_FETCH_BYTES).await?;
         let mut commit = Self {
-            hash,
-            subject,
+            hash: fetched.hash.clone(),
+            subject: fetched.subject.clone(),
             objects: BTreeMap::from([("/".to_owned(), Object::folder())]),
-            all_files: Fingerprint::of(b'f', &listing),
+            all_files: Fingerprint::of(b'f', &fetched.listing),
             used: Mutex::default(),
             repositories: Vec::new(),
             bytes: 0,
+            allowance: MAX_FETCH_BYTES,
             missing: Mutex::default(),
         };
-        commit.add_repository(ROOT, remote, &listing).map_err(NodeError::BadRequest)?;
+        commit.add_repository(ROOT, remote, &fetched).map_err(NodeError::BadRequest)?;
         Ok(commit)
     }
 
     /// Puts the files of a fetched repository into the folder `root`.
-    pub(crate) fn add_repository(&mut self, root: &str, remote: Remote, listing: &[u8]) -> Result<(), String> {
-        let objects = parse(&String::from_utf8_lossy(listing), root, self.repositories.len())?;
+    pub(crate) fn add_repository(&mut self, root: &str, remote: Remote, fetched: &Fetched) -> Result<(), String> {
+        self.allowance = self.allowance.saturating_sub(fetched.compressed_bytes);
+        let objects = parse(&String::from_utf8_lossy(&fetched.listing), root, self.repositories.len())?;
         let bytes = objects.values().map(|object| object.size).sum();
         self.objects.extend(objects);
         self.reserve(bytes)?;
@@ -169,10 +175,14 @@ impl Commit {
     /// Runs `load`, and returns the parts that it has missed. Those read as empty, so that one load finds many of them.
     /// The result of `load` is valid only if it has missed nothing.
     pub(crate) fn note_missing<T>(&self, load: &dyn Fn(&Self) -> T) -> (T, Missing) {
-        locked(&self.used).clear();
+        self.forget_uses();
         *locked(&self.missing) = Some(Missing::default());
         let result = load(self);
         (result, locked(&self.missing).take().unwrap_or_default())
+    }
+
+    pub(crate) fn forget_uses(&self) {
+        locked(&self.used).clear();
     }
 
     /// Returns false for a submodule or a pointer of Git LFS during [`Self::note_missing`], and an error otherwise.
@@ -326,6 +336,9 @@ impl Files for Commit {
     }
 
     fn entry(&self, path: &str) -> Result<Entry, FileError> {
+        if let Some(missing) = locked(&self.missing).as_mut() {
+            missing.is_submodule_entered |= missing.submodules.contains(path::parent(path));
+        }
         let object = self.object(path)?;
         self.note_use(path, object);
         let (kind, mode) = match object.kind {
@@ -370,6 +383,11 @@ pub(crate) mod tests {
         let remote = open(repository, &format!("{}#{branch}", repository.display()), "").await;
         let head = remote.head().await?;
         Ok(Commit::fetch(remote, &head).await?)
+    }
+
+    /// Makes a commit from a folder look as if it came from this address.
+    pub(crate) fn set_url(commit: &mut Commit, url: &str) {
+        url.clone_into(&mut commit.repositories[0].remote.address.url);
     }
 
     #[tokio::test]

@@ -16,37 +16,55 @@ use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_node::NodeError;
 use skep_os::blocking;
+use tokio::sync::Semaphore;
 
 use crate::commit::{Commit, Missing, ROOT};
 use crate::git::{GitError, Head, Remote};
-use crate::http::Roles;
+use crate::http::{Roles, too_near};
 use crate::lfs::Downloader;
 
 /// Time limit of all submodules and LFS files of a commit.
 const TIMEOUT: Duration = Duration::from_mins(15);
 /// Limit of the submodules of a commit, with the nested ones.
 const MAX_SUBMODULES: usize = 50;
-/// Limit of the loads of a project. Each level of nested submodules takes one.
-const MAX_ROUNDS: usize = 10;
 
 pub(crate) struct Completion<'a> {
     /// The folder for the submodules' repositories.
     pub(crate) folder: &'a Path,
     pub(crate) requested: &'a GitDeployRequest,
     pub(crate) roles: Roles,
+    /// Only a commit that misses something waits for a permit, so a dead server holds up no other commit.
+    pub(crate) permits: &'a Semaphore,
+}
+
+/// The end of one load.
+pub(crate) struct Attempt<T> {
+    pub(crate) result: T,
+    pub(crate) has_succeeded: bool,
 }
 
 fn refused(text: String) -> GitError {
     GitError::Refused(NodeError::BadRequest(plain(&text)))
 }
 
-/// The commit is tried again, as it is after a failed download in a build: the missing part may yet be pushed.
 fn postponed(text: String) -> GitError {
-    GitError::Refused(NodeError::MissingImage(plain(&text)))
+    GitError::Incomplete(plain(&text))
 }
 
 fn shown(path: &str) -> &str {
     skep_compose::path::inside(ROOT, path).unwrap_or(path)
+}
+
+/// Returns the result of `load`, and the parts that must be fetched before that result is valid. Blocks.
+fn find_needed<T>(commit: &Commit, load: &dyn Fn(&Commit) -> Attempt<T>) -> (T, Missing) {
+    let (attempt, missing) = commit.note_missing(load);
+    if missing == Missing::default() || missing.is_submodule_entered {
+        return (attempt.result, missing);
+    }
+    // The scan of a mounted folder also comes across parts that no task gets. In this load, missing parts are errors.
+    commit.forget_uses();
+    let without = load(commit);
+    (without.result, if without.has_succeeded { Missing::default() } else { missing })
 }
 
 impl Completion<'_> {
@@ -54,7 +72,7 @@ impl Completion<'_> {
     pub(crate) async fn load<T: Send + 'static>(
         &self,
         commit: Commit,
-        load: impl Fn(&Commit) -> T + Send + 'static,
+        load: impl Fn(&Commit) -> Attempt<T> + Send + 'static,
     ) -> Result<(Commit, T), GitError> {
         let loaded = tokio::time::timeout(TIMEOUT, Box::pin(self.rounds(commit, load))).await;
         loaded.map_err(|_| postponed(format!("its submodules and LFS files took more than {}", in_words(TIMEOUT))))?
@@ -63,21 +81,22 @@ impl Completion<'_> {
     async fn rounds<T: Send + 'static>(
         &self,
         mut commit: Commit,
-        mut load: impl Fn(&Commit) -> T + Send + 'static,
+        mut load: impl Fn(&Commit) -> Attempt<T> + Send + 'static,
     ) -> Result<(Commit, T), GitError> {
-        for _ in 0..MAX_ROUNDS {
-            let round = blocking(move || (commit.note_missing(&load), commit, load));
+        // Each round fetches something, so the limits of a commit end the loop.
+        loop {
+            let round = blocking(move || (find_needed(&commit, &load), commit, load));
             let (result, missing);
             ((result, missing), commit, load) = round.await;
             if missing == Missing::default() {
                 return Ok((commit, result));
             }
+            let _permit = self.permits.acquire().await;
             for path in &missing.submodules {
                 self.fetch_submodule(&mut commit, path).await?;
             }
             self.fetch_lfs_files(&mut commit, &missing).await?;
         }
-        Err(refused(format!("its submodules and LFS files are nested {MAX_ROUNDS} levels deep, which is too deep")))
     }
 
     async fn fetch_submodule(&self, commit: &mut Commit, path: &str) -> Result<(), GitError> {
@@ -96,7 +115,8 @@ impl Completion<'_> {
         let located = locate(&self.requested.address, &parent.remote.address, &declared.url);
         let located = located.map_err(|reason| refused(text(&reason)))?;
         let is_folder = matches!(located.address.server(), Ok((Transport::Local, _)));
-        if is_folder && self.roles.elsewhere != Role::Admin {
+        let elsewhere = self.roles.elsewhere(&self.requested.address).await;
+        if is_folder && elsewhere != Role::Admin {
             return Err(refused(text("a repository on the manager's disk needs the role admin")));
         }
         let address = GitAddress { branch: pinned.to_owned(), ..located.address };
@@ -105,15 +125,15 @@ impl Completion<'_> {
             requested.credentials = self.requested.credentials.clone();
             (&self.roles.on_own_server, "")
         } else {
-            (&self.roles.elsewhere, ". It is on another server, so it gets no credentials")
+            (&elsewhere, ". It is on another server, so it gets no credentials")
         };
         let remote = Remote::open(self.folder, role, &requested).await.map_err(|error| match error {
-            NodeError::Forbidden(reason) => refused(text(&reason)),
+            NodeError::Forbidden(_) => refused(text(&too_near(&requested.address.url))),
             error => postponed(text(&error.to_string())),
         })?;
-        let fetched = remote.fetch(&Head::pinned(pinned)).await.map_err(|error| match error {
+        let fetched = remote.fetch(&Head::pinned(pinned), commit.allowance).await.map_err(|error| match error {
             GitError::Refused(error) => refused(text(&error.to_string())),
-            GitError::Unreadable(reason) | GitError::Slow(reason) => {
+            GitError::Unreadable(reason) | GitError::Slow(reason) | GitError::Incomplete(reason) => {
                 let url = &requested.address.url;
                 postponed(text(&format!("commit {} of {url}: {reason}{note}", short(pinned))))
             }
@@ -121,7 +141,7 @@ impl Completion<'_> {
         if fetched.hash != pinned {
             return Err(refused(text("it is pinned to an object that is no commit")));
         }
-        commit.add_repository(path, remote, &fetched.listing).map_err(|reason| refused(text(&reason)))
+        commit.add_repository(path, remote, &fetched).map_err(|reason| refused(text(&reason)))
     }
 
     async fn fetch_lfs_files(&self, commit: &mut Commit, missing: &Missing) -> Result<(), GitError> {

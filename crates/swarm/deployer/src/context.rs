@@ -10,7 +10,7 @@ use skep_compose::{FileError, Files, follow_links};
 use skep_translate::UploadPart;
 use tar::{Builder, EntryType, Header};
 
-use crate::commit::{Commit, ObjectKind};
+use crate::commit::{Commit, Object, ObjectKind};
 
 /// Size limit of a Dockerfile or an ignore file, as the builder has it.
 const MAX_TEXT_BYTES: u64 = 16 << 20;
@@ -48,19 +48,38 @@ impl Part {
         };
         let (path, _) = follow_links(commit, &folder).map_err(|error| format!("cannot read {folder}: {error}"))?;
         let text = first_text(commit, &ignore_files)?.unwrap_or_default();
-        let ignored = Excludes::new(&ignore_patterns(&format!("{}\n{always_ignored}", decode(&text))));
+        let patterns = ignore_patterns(&format!("{}\n{always_ignored}", decode(&text)));
+        let ignored = Excludes::new(&patterns);
+        // An excluded submodule is needed only for an exception that names it, not for one such as `!**/README.md`.
+        let is_named = |name: &str| {
+            let start = format!("!{name}/");
+            patterns.iter().any(|pattern| pattern.starts_with(&start)) && ignored.may_include_below(name)
+        };
         for (name, object) in commit.below(&path) {
-            // An exception in the ignore file may include a file of an excluded submodule.
-            let is_searched = object.kind == ObjectKind::Submodule && ignored.may_include_below(name);
-            if ignored.covers(name) && !is_searched {
+            let is_submodule = object.kind == ObjectKind::Submodule;
+            let is_needed = !ignored.covers(name) || (is_submodule && is_named(name));
+            if !is_needed {
                 continue;
             }
-            let whole = format!("{path}/{name}");
-            commit.is_fetched(&whole, object).map_err(|reason| format!("the context has {name}, and {reason}"))?;
-            commit.note_use(&whole, object);
+            if is_submodule {
+                check_is_fetched(commit, &path, name, object)?;
+            }
+            commit.note_use(&format!("{path}/{name}"), object);
         }
         Ok(Self::Folder { path, ignored })
     }
+
+    /// Checks that the files of Git LFS have been downloaded. [`Self::of`] needs only their pointers.
+    pub(crate) fn check_lfs_files(&self, commit: &Commit) -> Result<(), String> {
+        let Self::Folder { path, ignored } = self else { return Ok(()) };
+        let mut included = commit.below(path).filter(|(name, _)| !ignored.covers(name));
+        included.try_for_each(|(name, object)| check_is_fetched(commit, path, name, object))
+    }
+}
+
+fn check_is_fetched(commit: &Commit, folder: &str, name: &str, object: &Object) -> Result<(), String> {
+    let checked = commit.is_fetched(&format!("{folder}/{name}"), object);
+    checked.map(drop).map_err(|reason| format!("the context has {name}, and {reason}"))
 }
 
 /// Blocks.
@@ -126,7 +145,32 @@ fn header(kind: EntryType, mode: u32, size: u64) -> Header {
 mod tests {
     use super::*;
     use crate::commit::tests::fetch;
+    use crate::completion::tests::{pointer, submodule};
     use crate::git::tests::repository;
+
+    fn whole_commit(commit: &Commit, always_ignored: &str) -> Result<Part, String> {
+        let (path, always_ignored) = ("/repository".to_owned(), always_ignored.to_owned());
+        Part::of(commit, UploadPart::Folder { path, ignore_files: Vec::new(), always_ignored })
+    }
+
+    #[tokio::test]
+    async fn an_excluded_submodule_is_needed_only_for_an_exception_that_names_it() {
+        let repository = repository(&submodule("lib/theme", "../missing", &"1".repeat(40)));
+        let commit = fetch(repository.path(), "").await.unwrap();
+        for (ignored, is_needed) in
+            [("", true), ("lib", false), ("lib\n!**/a.css", false), ("lib\n!lib/theme/*.css", true)]
+        {
+            assert_eq!(whole_commit(&commit, ignored).is_err(), is_needed, "{ignored}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_lfs_files_of_a_context_are_needed_only_for_its_build() {
+        let repository = repository(&pointer("logo", 5));
+        let commit = fetch(repository.path(), "").await.unwrap();
+        assert!(whole_commit(&commit, "").unwrap().check_lfs_files(&commit).is_err());
+        assert_eq!(whole_commit(&commit, "logo").unwrap().check_lfs_files(&commit), Ok(()));
+    }
 
     #[tokio::test]
     async fn a_context_lacks_ignored_files_and_keeps_links() {

@@ -30,13 +30,15 @@ use tokio::sync::{OnceCell, Semaphore, watch};
 use crate::builds::Messages;
 use crate::catalogue::Catalogues;
 use crate::commit::{Commit, ROOT};
-use crate::completion::Completion;
+use crate::completion::{Attempt, Completion};
 use crate::git::{GitError, Head, Remote};
 use crate::http::Roles;
 use crate::{boxed, builds};
 
 /// Number of fetches at a time on one manager.
 const MAX_FETCHES: usize = 4;
+/// Number of commits whose submodules or LFS files one manager fetches at a time.
+const MAX_COMPLETIONS: usize = 4;
 /// The name that errors give to the variables of a request.
 const ENV_FILE: &str = "/--env-file";
 
@@ -86,9 +88,10 @@ pub struct Ready {
     pub files: Option<CommitFiles>,
 }
 
-/// A commit whose Compose files have been read.
+/// A commit whose Compose files have been read. The LFS files in the contexts of its builds have not been downloaded.
 pub(crate) struct Loaded {
-    commit: Arc<Commit>,
+    commit: Commit,
+    roles: Roles,
     bundle: Bundle,
     translation: Translation,
     pub(crate) files: CommitFiles,
@@ -110,6 +113,7 @@ pub struct Deployer {
     folder: PathBuf,
     is_folder_emptied: OnceCell<()>,
     fetches: Semaphore,
+    completions: Semaphore,
     catalogues: Catalogues,
     /// Stacks of which a commit is being fetched, loaded or built.
     busy: watch::Sender<BTreeSet<String>>,
@@ -145,6 +149,7 @@ impl Deployer {
             folder: data_root.join("git"),
             is_folder_emptied: OnceCell::new(),
             fetches: Semaphore::new(MAX_FETCHES),
+            completions: Semaphore::new(MAX_COMPLETIONS),
             catalogues: Catalogues::default(),
             busy: watch::Sender::default(),
         }
@@ -318,23 +323,31 @@ impl Deployer {
         remote: Remote,
         head: &Head,
     ) -> Result<Loaded, GitError> {
-        let _permit = self.fetches.acquire().await;
+        let on_own_server = remote.role.clone();
+        let commit = {
+            let _permit = self.fetches.acquire().await;
+            Commit::fetch(remote, head).await?
+        };
         let view = self.node.view()?;
-        let [elsewhere, _] = roles_of_commit(&view, stack, &remote.role);
-        let roles = Roles { on_own_server: remote.role.clone(), elsewhere };
-        let completion = Completion { folder: &self.folder, requested, roles };
+        let [of_commit, _] = roles_of_commit(&view, stack, &on_own_server);
+        let completion = self.completion(requested, Roles { on_own_server, of_commit });
         let (stack, requested) = (stack.to_owned(), requested.clone());
         let load = move |commit: &Commit| {
-            let (bundle, translation) = collect(&view, commit, stack.clone(), &requested)?;
-            translation.builds.iter().for_each(|build| builds::note_files(commit, build));
-            if bundle.variables.contains_key(COMMIT_VARIABLE) {
-                commit.note_use_of_hash();
-            }
-            Ok((bundle, translation))
+            let result = collect(&view, commit, stack.clone(), &requested);
+            let has_succeeded =
+                result.as_ref().is_ok_and(|(_, translation)| builds::note_files(commit, &translation.builds));
+            Attempt { result, has_succeeded }
         };
-        let (commit, loaded) = completion.load(Commit::fetch(remote, head).await?, load).await?;
+        let (commit, loaded) = completion.load(commit, load).await?;
         let (bundle, translation) = loaded.map_err(refused)?;
-        Ok(Loaded { files: commit.files(), commit: Arc::new(commit), bundle, translation })
+        if bundle.variables.contains_key(COMMIT_VARIABLE) {
+            commit.note_use_of_hash();
+        }
+        Ok(Loaded { files: commit.files(), commit, roles: completion.roles, bundle, translation })
+    }
+
+    fn completion<'a>(&'a self, requested: &'a GitDeployRequest, roles: Roles) -> Completion<'a> {
+        Completion { folder: &self.folder, requested, roles, permits: &self.completions }
     }
 
     /// Builds the images of a commit. The caller has the stack's turn.
@@ -344,9 +357,15 @@ impl Deployer {
         author: &Author,
         stack: &str,
         requested: &GitDeployRequest,
-        Loaded { commit, mut bundle, translation, files }: Loaded,
+        Loaded { mut commit, roles, mut bundle, translation, files }: Loaded,
         purpose: Purpose,
     ) -> Result<Ready, NodeError> {
+        if purpose == Purpose::Deploy {
+            let all = translation.builds.clone();
+            let load = move |commit: &Commit| Attempt { result: (), has_succeeded: builds::can_start(commit, &all) };
+            commit = Box::pin(self.completion(requested, roles).load(commit, load)).await?.0;
+        }
+        let commit = Arc::new(commit);
         let view = self.node.view()?;
         let stored = view.registry_logins(stack);
         let [role, _] = roles_of_commit(&view, stack, &author.caller.role);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use skep_access::git::{role_of, roles_of_commit};
 use skep_access::{Caller, Deployment, Intent};
 use skep_control::following::{Backoff, Look, followed, schedule, settle, status_after};
+use skep_forge::ci::Polling;
 use skep_model::deploys::stack::Stack;
 use skep_model::deploys::stack::git::{CommitFiles, GitIdentity, GitSource, GitStatus};
 use skep_model::deploys::stack::previews::PreviewRules;
@@ -20,7 +21,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::boxed;
 use crate::deployer::{Author, Deployer, Host, Purpose};
-use crate::forge::ci_hold;
+use crate::forge::ci_verdict;
 use crate::git::GitError;
 use crate::git_status::update;
 
@@ -46,22 +47,29 @@ pub async fn follow_branches(deployer: Arc<Deployer>, host: Arc<dyn Host>) {
             looks: JoinSet::new(),
             running: BTreeMap::new(),
             looked: BTreeMap::new(),
-            backoffs: BTreeMap::new(),
+            pauses: BTreeMap::new(),
         })
     };
     loops.drive(LOOP, Box::new(make)).await;
 }
 
+/// The pauses that one look at a stack passes on to the next.
+#[derive(Default)]
+struct Pauses {
+    backoff: Option<Backoff>,
+    ci: Polling,
+}
+
 struct Follower {
     deployer: Arc<Deployer>,
     host: Arc<dyn Host>,
-    /// Each ends with its stack, and the backoff for the next look.
-    looks: JoinSet<(String, Option<Backoff>)>,
+    /// Each ends with its stack, and the pauses for the next look.
+    looks: JoinSet<(String, Option<Pauses>)>,
     /// The looks under way, by stack.
     running: BTreeMap<String, (GitSource, AbortHandle)>,
     /// The end of the last look at each stack.
     looked: BTreeMap<String, Timestamp>,
-    backoffs: BTreeMap<String, Backoff>,
+    pauses: BTreeMap<String, Pauses>,
 }
 
 #[boxed]
@@ -82,8 +90,8 @@ impl LeaderLoop for Follower {
 
     async fn work_ended(&mut self) {
         let Some(ended) = self.looks.join_next().await else { return std::future::pending().await };
-        if let Ok((stack, Some(backoff))) = ended {
-            self.backoffs.insert(stack, backoff);
+        if let Ok((stack, Some(pauses))) = ended {
+            self.pauses.insert(stack, pauses);
         }
     }
 }
@@ -92,7 +100,7 @@ impl Follower {
     /// Also stops the looks at sources that have changed.
     fn forget_ended_looks(&mut self, view: &View) {
         self.looked.retain(|stack, _| followed(view, stack).is_some());
-        self.backoffs.retain(|stack, _| followed(view, stack).is_some());
+        self.pauses.retain(|stack, _| followed(view, stack).is_some());
         self.running.retain(|stack, (source, look)| {
             if look.is_finished() {
                 self.looked.insert(stack.clone(), now());
@@ -107,36 +115,34 @@ impl Follower {
     }
 
     fn begin_look(&mut self, stack: &str, source: &GitSource, handle: LoopHandle) {
-        let backoff = self.backoffs.remove(stack);
-        let look = look_and_record(self.deployer.clone(), self.host.clone(), stack.to_owned(), source.clone(), backoff);
+        let pauses = self.pauses.remove(stack).unwrap_or_default();
+        let look = look_and_record(self.deployer.clone(), self.host.clone(), stack.to_owned(), source.clone(), pauses);
         let name = stack.to_owned();
         let look = self.looks.spawn(async move {
-            let backoff = handle.isolate(|| format!("stack {name}"), Box::pin(look)).await;
-            (name, backoff.flatten())
+            let pauses = handle.isolate(|| format!("stack {name}"), Box::pin(look)).await;
+            (name, pauses)
         });
         self.running.insert(stack.to_owned(), (source.clone(), look));
     }
 }
 
-/// Returns the backoff for the next look.
+/// Returns the pauses for the next look.
 async fn look_and_record(
     deployer: Arc<Deployer>,
     host: Arc<dyn Host>,
     stack: String,
     source: GitSource,
-    mut backoff: Option<Backoff>,
-) -> Option<Backoff> {
+    mut pauses: Pauses,
+) -> Pauses {
     let node = &deployer.node;
     let recorded = async {
-        // Whoever asks for a look may just have pushed the missing image.
         let is_asked = node.view()?.get::<GitSource>(&stack).is_some_and(|stored| stored.status.is_asked);
-        let obeyed = if is_asked { None } else { backoff.as_ref() };
         // A webhook during the look must cause another.
         update(node, &stack, &source, &|old| GitStatus { is_asked: false, ..old.clone() }).await?;
         if let Err(error) = Box::pin(look_for_previews(&deployer, &stack, &source, is_asked)).await {
             tracing::warn!(stack, error = first_line(&error), "cannot look for the branches that get previews");
         }
-        let attempt = Box::pin(look(&deployer, &*host, &stack, &source, obeyed));
+        let attempt = Box::pin(look(&deployer, &*host, &stack, &source, &mut pauses, is_asked));
         let result = audit::by(format!("git {}", source.identity.name()), attempt).await;
         let result = result.unwrap_or_else(|error| Look::Failed { reason: first_line(&error) });
         match &result {
@@ -151,13 +157,13 @@ async fn look_and_record(
             }
             Look::Unchanged | Look::Waiting | Look::Held(_) => {}
         }
-        backoff = Backoff::after(backoff.take(), &result, now());
+        pauses.backoff = Backoff::after(pauses.backoff.take(), &result, now());
         update(node, &stack, &source, &|old| status_after(old, &result)).await
     };
     if let Err(error) = recorded.await {
         tracing::warn!(stack, error = sentence(&error), "cannot store the state of a followed branch");
     }
-    backoff
+    pauses
 }
 
 async fn look_for_previews(
@@ -175,13 +181,15 @@ async fn look_for_previews(
     audit::by(format!("git {}", source.identity.name()), node.write(&Caller::OWNER, intent)).await.map(drop)
 }
 
-/// An error is not the fault of the commit.
+/// An error is not the fault of the commit. With `is_asked` no pause counts, because whoever asks for a look may just
+/// have pushed the missing image or mended the CI.
 async fn look(
     deployer: &Deployer,
     host: &dyn Host,
     stack: &str,
     source: &GitSource,
-    backoff: Option<&Backoff>,
+    pauses: &mut Pauses,
+    is_asked: bool,
 ) -> Result<Look, NodeError> {
     let node = &deployer.node;
     let before = author(node, source)?;
@@ -190,20 +198,26 @@ async fn look(
     if let Some(known) = settle(&node.view()?, stack, &head.commit) {
         return Ok(known);
     }
-    if backoff.is_some_and(|backoff| backoff.holds_back(&head.commit, now())) {
+    if !is_asked && pauses.backoff.as_ref().is_some_and(|backoff| backoff.holds_back(&head.commit, now())) {
         return Ok(Look::Waiting);
     }
     let held = node.view()?.get::<GitSource>(stack).and_then(|stored| stored.status.hold.clone());
     // A commit that is known to wait is not fetched again.
-    if held.as_ref().is_some_and(|held| held.commit == head.commit)
-        && let Some(hold) = ci_hold(&before.caller.role, &source.requested, &head.commit, held.as_ref()).await
-    {
-        return Ok(Look::Held(hold));
+    if let Some(held) = held.as_ref().filter(|held| held.commit == head.commit) {
+        if !is_asked && pauses.ci.is_paused(&held.commit, now()) {
+            return Ok(Look::Held(held.clone()));
+        }
+        let verdict = ci_verdict(&before.caller.role, &source.requested, &held.commit).await;
+        if let Some(hold) = pauses.ci.hold(Some(held), &held.commit, &verdict, now()) {
+            return Ok(Look::Held(hold));
+        }
     }
     let _turn = deployer.turn(stack).await;
     let loaded = match deployer.load_commit(stack, &source.requested, remote, &head).await {
         Ok(loaded) => loaded,
-        Err(GitError::Refused(error)) => return Ok(refusal(head.commit, &error)),
+        Err(error @ (GitError::Refused(_) | GitError::Incomplete(_))) => {
+            return Ok(refusal(head.commit, &NodeError::from(error)));
+        }
         Err(unreadable) => return Err(unreadable.into()),
     };
     let (view, used) = (node.view()?, loaded.files);
@@ -214,10 +228,11 @@ async fn look(
     }
     // The fetched commit is a later one than `head` if the branch has just moved.
     let trying = loaded.hash().to_owned();
-    if source.waits_for_ci
-        && let Some(hold) = ci_hold(&before.caller.role, &source.requested, &trying, held.as_ref()).await
-    {
-        return Ok(Look::Held(hold));
+    if source.waits_for_ci {
+        let verdict = ci_verdict(&before.caller.role, &source.requested, &trying).await;
+        if let Some(hold) = pauses.ci.hold(held.as_ref(), &trying, &verdict, now()) {
+            return Ok(Look::Held(hold));
+        }
     }
     if view.format() >= Format::FOURTH {
         let building = if loaded.has_builds() { head.commit.clone() } else { String::new() };
@@ -271,7 +286,9 @@ async fn newer_commit(deployer: &Deployer, stack: &str, source: &GitSource, mut 
         match deployer.load_commit(stack, &source.requested, remote, &head).await {
             Ok(newer) if newer.files.changes_only_others(files) => seen = head.commit,
             Ok(_) | Err(GitError::Refused(_)) => return,
-            Err(_) => {}
+            // The look after the build tries this commit again.
+            Err(GitError::Incomplete(_)) => seen = head.commit,
+            Err(GitError::Unreadable(_) | GitError::Slow(_)) => {}
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Connects to the API of the forge that serves a repository, and asks it for the results of a commit's CI.
 
 use skep_forge::api::{Forge, candidates, unknown_server};
-use skep_forge::ci::{Reading, Verdict};
+use skep_forge::ci::{Polling, Reading, Verdict};
 use skep_forge::http::Failure;
 use skep_model::admin::access::Role;
 use skep_model::deploys::stack::forge::CiHold;
@@ -20,7 +20,7 @@ impl Connection {
     /// Finds out which forge the server is. That takes few requests, so the result is not kept.
     pub(crate) async fn open(role: &Role, requested: &GitDeployRequest) -> Result<Self, Failure> {
         let repository = url_of(requested).ok_or_else(unknown_server)?;
-        let http = Http::new(requested, Roles { on_own_server: role.clone(), elsewhere: role.clone() }).await;
+        let http = Http::new(requested, Roles { on_own_server: role.clone(), of_commit: role.clone() }).await;
         for candidate in candidates(&repository, login_of(requested).as_ref()) {
             let fits = match &candidate.probe {
                 Some(probe) => candidate.forge.kind.is_shown_by(&http.probe(probe).await?)?,
@@ -37,11 +37,15 @@ impl Connection {
 /// Returns what holds a commit's deploy, or `None` if its CI has passed. `old` is the stack's present hold.
 #[boxed]
 pub async fn ci_hold(role: &Role, requested: &GitDeployRequest, commit: &str, old: Option<&CiHold>) -> Option<CiHold> {
-    let verdict = tokio::time::timeout(TIMEOUT, Box::pin(verdict(role, requested, commit))).await;
-    skep_forge::ci::hold(old, commit, &verdict.unwrap_or_else(|_| Err(too_slow())), now())
+    let verdict = ci_verdict(role, requested, commit).await;
+    Polling::default().hold(old, commit, &verdict, now())
 }
 
-async fn verdict(role: &Role, requested: &GitDeployRequest, commit: &str) -> Result<Verdict, Failure> {
+pub(crate) async fn ci_verdict(role: &Role, requested: &GitDeployRequest, commit: &str) -> Result<Verdict, Failure> {
+    tokio::time::timeout(TIMEOUT, Box::pin(read_checks(role, requested, commit))).await.map_err(|_| too_slow())?
+}
+
+async fn read_checks(role: &Role, requested: &GitDeployRequest, commit: &str) -> Result<Verdict, Failure> {
     let Connection { http, forge } = Connection::open(role, requested).await?;
     let mut reading = Reading::new(&forge, commit);
     while let Some(request) = reading.request() {

@@ -28,8 +28,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// Time limit of a look at a branch, and of each command on the fetched commit.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
 const FETCH_TIMEOUT: Duration = Duration::from_mins(5);
-/// Limit of the compressed bytes of a fetch. It is checked every [`SIZE_PERIOD`].
-const MAX_FETCH_BYTES: u64 = 256 << 20;
+/// Limit of the compressed bytes of a commit with its submodules. It is checked every [`SIZE_PERIOD`].
+pub(crate) const MAX_FETCH_BYTES: u64 = 256 << 20;
 const SIZE_PERIOD: Duration = Duration::from_millis(200);
 /// Limit of the output of a command. The listing of a commit's files is the longest.
 const MAX_OUTPUT_BYTES: u64 = 32 << 20;
@@ -60,6 +60,8 @@ pub(crate) enum GitError {
     Unreadable(String),
     /// git has not ended in time, which says nothing about the commit.
     Slow(String),
+    /// A submodule or an LFS file cannot be fetched now. It may yet be pushed, so the commit is tried again.
+    Incomplete(String),
     /// The commit was read, and cannot be deployed.
     Refused(NodeError),
 }
@@ -75,6 +77,8 @@ impl From<GitError> for NodeError {
         match error {
             GitError::Unreadable(reason) => Self::BadRequest(reason),
             GitError::Slow(reason) => Self::Internal(reason),
+            // As after a failed download in a build.
+            GitError::Incomplete(reason) => Self::MissingImage(reason),
             GitError::Refused(error) => error,
         }
     }
@@ -100,6 +104,7 @@ pub(crate) struct Fetched {
     pub(crate) subject: String,
     /// The output of `git ls-tree -r -t -l -z`.
     pub(crate) listing: Vec<u8>,
+    pub(crate) compressed_bytes: u64,
 }
 
 /// A repository with its credentials. Dropping it deletes all that was fetched.
@@ -188,7 +193,7 @@ impl Remote {
         let is_busy = |error: &GitError| match error {
             GitError::Slow(_) => true,
             GitError::Unreadable(text) => git_may_succeed_later(text),
-            GitError::Refused(_) => false,
+            GitError::Incomplete(_) | GitError::Refused(_) => false,
         };
         patiently(PATIENCE, is_busy, || self.run(arguments, limit)).await
     }
@@ -271,7 +276,8 @@ impl Remote {
     }
 
     /// Fetches one commit without its history. It is a later one than `head` if the branch has just moved.
-    pub(crate) async fn fetch(&self, head: &Head) -> Result<Fetched, GitError> {
+    /// `allowance` is the part of [`MAX_FETCH_BYTES`] that is left.
+    pub(crate) async fn fetch(&self, head: &Head, allowance: u64) -> Result<Fetched, GitError> {
         let hash_function = if head.commit.len() == 64 { "--object-format=sha256" } else { "--object-format=sha1" };
         self.run(&["init", "--quiet", "--bare", "--template=", hash_function], LOOK_TIMEOUT).await?;
         let url = self.address.url.as_str();
@@ -279,23 +285,25 @@ impl Remote {
             ["fetch", "--quiet", "--depth=1", "--no-tags", "--no-recurse-submodules", "--", url, &head.reference];
         let packs = self.folder.path().join("repository/objects/pack");
         let grown = async {
-            while bytes_in(&packs) <= MAX_FETCH_BYTES {
+            while bytes_in(&packs) <= allowance {
                 tokio::time::sleep(SIZE_PERIOD).await;
             }
         };
-        tokio::select! {
-            fetched = self.ask(&arguments, FETCH_TIMEOUT) => drop(fetched?),
-            () = grown => {
-                let text = format!("the commit has more than {} MiB when compressed", MAX_FETCH_BYTES >> 20);
-                return Err(NodeError::BadRequest(text).into());
-            }
+        let compressed_bytes = tokio::select! {
+            fetched = self.ask(&arguments, FETCH_TIMEOUT) => fetched.map(|_| bytes_in(&packs))?,
+            () = grown => u64::MAX,
+        };
+        if compressed_bytes > allowance {
+            let limit = MAX_FETCH_BYTES >> 20;
+            let text = format!("the commit and its submodules have more than {limit} MiB when compressed");
+            return Err(NodeError::BadRequest(text).into());
         }
         let unfit = |error| GitError::Refused(NodeError::from(error));
         let described = self.run(&["log", "-1", "--format=%H %s", "FETCH_HEAD^{commit}"], LOOK_TIMEOUT).await;
         let described = plain(String::from_utf8_lossy(&described.map_err(unfit)?).trim_end());
         let (hash, subject) = described.split_once(' ').unwrap_or((&described, ""));
         let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", hash], LOOK_TIMEOUT).await.map_err(unfit)?;
-        Ok(Fetched { hash: hash.to_owned(), subject: format!("{subject:.200}"), listing })
+        Ok(Fetched { hash: hash.to_owned(), subject: format!("{subject:.200}"), listing, compressed_bytes })
     }
 }
 

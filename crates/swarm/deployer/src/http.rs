@@ -2,7 +2,7 @@
 //!
 //! It follows redirects itself, so that every address gets the check that git's addresses get.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, Response, Url};
 use skep_forge::http::{Answer, Failure, Login, Request};
 use skep_model::admin::access::Role;
-use skep_model::deploys::stack::git::{GitDeployRequest, Transport};
+use skep_model::deploys::stack::git::{GitAddress, GitDeployRequest, Transport};
 use skep_model::error::sentence;
 use skep_model::text::plain;
 use skep_model::time::in_words;
@@ -32,11 +32,33 @@ const MAX_REDIRECTS: usize = 5;
 pub(crate) struct Roles {
     /// For the server of the stack's repository, which the author of the deploy has chosen.
     pub(crate) on_own_server: Role,
-    /// For the servers that a commit names. Whoever pushes a preview's branch has no admin's rights.
-    pub(crate) elsewhere: Role,
+    /// The role in which the commit is built. Whoever pushes a preview's branch has no admin's rights.
+    pub(crate) of_commit: Role,
+}
+
+impl Roles {
+    /// Returns the role for the addresses that a commit or a server names. No admin has chosen those, so they may lead
+    /// to the manager itself only if the stack's own repository is there, too.
+    pub(crate) async fn elsewhere(&self, own: &GitAddress) -> Role {
+        let operator = Role::Operator(BTreeSet::new());
+        let is_local = match own.server() {
+            Ok((Transport::Local, _)) => true,
+            Ok((transport, host)) => {
+                matches!(checked_addresses(&operator, transport, host).await, Err(NodeError::Forbidden(_)))
+            }
+            Err(_) => false,
+        };
+        if is_local { self.of_commit.clone() } else { operator }
+    }
+}
+
+/// Explains why an address that a commit or a server has named is refused.
+pub(crate) fn too_near(address: &str) -> String {
+    format!("{address} is a loopback or link-local address, which a commit or a server may not name")
 }
 
 pub(crate) struct Http {
+    address: GitAddress,
     repository: Option<Url>,
     roles: Roles,
     roots: Roots,
@@ -71,7 +93,13 @@ pub(crate) fn too_slow() -> Failure {
 
 impl Http {
     pub(crate) async fn new(requested: &GitDeployRequest, roles: Roles) -> Self {
-        Self { repository: url_of(requested), roles, roots: blocking(Roots::usual).await, clients: Mutex::default() }
+        Self {
+            address: requested.address.clone(),
+            repository: url_of(requested),
+            roles,
+            roots: blocking(Roots::usual).await,
+            clients: Mutex::default(),
+        }
     }
 
     /// Returns the whole answer, whatever its status.
@@ -120,11 +148,11 @@ impl Http {
             return Ok(client.clone());
         }
         let is_own = self.repository.as_ref().is_some_and(|own| own.origin() == url.origin());
-        let role = if is_own { &self.roles.on_own_server } else { &self.roles.elsewhere };
+        let role = if is_own { self.roles.on_own_server.clone() } else { self.roles.elsewhere(&self.address).await };
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let addresses = checked_addresses(role, Transport::Https, host).await.map_err(|error| Failure {
-            reason: error.to_string(),
-            is_temporary: !matches!(error, NodeError::Forbidden(_)),
+        let addresses = checked_addresses(&role, Transport::Https, host).await.map_err(|error| match error {
+            NodeError::Forbidden(reason) => Failure::lasting(if is_own { reason } else { too_near(host) }),
+            error => Failure::temporary(error.to_string()),
         })?;
         let addresses = addresses.iter().filter_map(|address| format!("{address}:0").parse().ok());
         let addresses = Vec::<SocketAddr>::from_iter(addresses);

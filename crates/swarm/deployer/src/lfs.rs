@@ -41,13 +41,13 @@ impl Downloader {
         let paths = BTreeMap::from_iter(files.iter().map(|(path, pointer)| (pointer.clone(), path.clone())));
         for pointers in Vec::from_iter(paths.keys().cloned()).chunks(BATCH_SIZE) {
             let batch = self.batch(commit, repository, pointers).await;
-            let batch = batch.map_err(|failure| (paths[&pointers[0]].clone(), failure))?;
+            let (batch, login) = batch.map_err(|failure| (paths[&pointers[0]].clone(), failure))?;
             let mut downloads = FuturesUnordered::new();
             for pointer in pointers {
                 if downloads.len() == PARALLEL {
                     downloads.next().await.transpose()?;
                 }
-                let (request, path) = (batch.download(pointer, self.login.as_ref()), &paths[pointer]);
+                let (request, path) = (batch.download(pointer, login), &paths[pointer]);
                 downloads.push(async move {
                     let downloaded = async { self.download(request?, pointer, &repository.lfs_file(pointer)).await };
                     downloaded.await.map_err(|failure| (path.clone(), failure))
@@ -58,8 +58,13 @@ impl Downloader {
         Ok(())
     }
 
-    /// It looks for the server each time, because a link from SSH expires.
-    async fn batch(&self, commit: &Commit, repository: &Repository, pointers: &[Pointer]) -> Result<Batch, Failure> {
+    /// Also returns the login for the links. It looks for the server each time, because a link from SSH expires.
+    async fn batch(
+        &self,
+        commit: &Commit,
+        repository: &Repository,
+        pointers: &[Pointer],
+    ) -> Result<(Batch, Option<&Login>), Failure> {
         let listing = commit.settings(repository, ".lfsconfig").await.map_err(Failure::lasting)?;
         let server = match discover(&repository.remote.address, &listing).map_err(Failure::lasting)? {
             Discovery::Known(link) => link,
@@ -70,7 +75,9 @@ impl Downloader {
                     .map_err(|_| Failure::lasting("the SSH server names no LFS server"))?
             }
         };
-        Batch::parse(&self.http.ask(server.batch(pointers, self.login.as_ref())?).await?)
+        let login = server.login(&repository.remote.address, self.login.as_ref());
+        let answer = self.http.ask(server.batch(pointers, login)?).await?;
+        Ok((Batch::parse(&answer)?, login))
     }
 
     async fn download(&self, request: Request, pointer: &Pointer, path: &Path) -> Result<(), Failure> {

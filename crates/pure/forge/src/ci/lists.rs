@@ -35,7 +35,7 @@ pub(super) struct Check {
     /// A later run has a higher id.
     pub(super) id: u64,
     pub(super) name: String,
-    /// It is the same for all runs of one check.
+    /// It is the same for all runs of one check that have the same event and branch.
     pub(super) series: String,
     pub(super) progress: Progress,
 }
@@ -52,6 +52,9 @@ struct Entry {
     allow_failure: Option<bool>,
     workflow_id: Option<u64>,
     app: Option<App>,
+    event: Option<String>,
+    #[serde(alias = "ref")]
+    head_branch: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -96,11 +99,14 @@ impl List {
     fn check(self, entry: Entry) -> Check {
         let progress = self.progress(&entry);
         let name = entry.context.or(entry.name).unwrap_or_default();
-        let series = match (entry.workflow_id, entry.app) {
+        let identity = match (entry.workflow_id, entry.app) {
             (Some(workflow), _) => workflow.to_string(),
             (None, Some(app)) => format!("{} {name}", app.id),
             (None, None) => name.clone(),
         };
+        // A run for another event or branch may do other work, so it does not replace a failed run.
+        let series =
+            format!("{} {} {identity}", entry.event.unwrap_or_default(), entry.head_branch.unwrap_or_default());
         Check { id: entry.id, name, series, progress }
     }
 
@@ -112,12 +118,12 @@ impl List {
             Self::GitLabStatuses | Self::GiteaStatuses => &entry.status,
         };
         match state.as_deref().unwrap_or_default() {
-            // Gitea's own summary counts a warning as a success.
-            "success" | "warning" => Progress::Passed,
+            "success" => Progress::Passed,
             "skipped" | "neutral" => Progress::Ignored,
             "failed" | "canceled" | "manual" if entry.allow_failure == Some(true) => Progress::Ignored,
-            "failure" | "error" | "failed" | "canceled" | "cancelled" | "timed_out" | "action_required" | "stale"
-            | "startup_failure" => Progress::Failed,
+            // Jenkins sends a warning to Gitea when tests have failed.
+            "warning" | "failure" | "error" | "failed" | "canceled" | "cancelled" | "timed_out" | "action_required"
+            | "stale" | "startup_failure" => Progress::Failed,
             _ => Progress::Running,
         }
     }

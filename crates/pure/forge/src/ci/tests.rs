@@ -42,6 +42,10 @@ fn workflow(id: u64, conclusion: Option<&str>) -> Value {
     json!({"id": id, "name": "CI", "workflow_id": 7, "event": "push", "conclusion": conclusion})
 }
 
+fn minute(count: i64) -> Timestamp {
+    Timestamp::from_secs(count * 60)
+}
+
 fn failed(name: &str) -> Result<Verdict, Failure> {
     Ok(Verdict::Failed(vec![name.to_owned()]))
 }
@@ -113,16 +117,82 @@ fn a_failure_on_a_later_page_is_found_and_an_unknown_answer_is_no_result() {
 
 #[test]
 fn a_wait_is_stuck_after_a_failure_or_when_it_has_become_too_long() {
-    let minute = |count: i64| Timestamp::from_secs(count * 60);
+    let hold = |old: Option<&CiHold>, commit: &str, verdict: &Result<Verdict, Failure>, now: Timestamp| {
+        Polling::default().hold(old, commit, verdict, now)
+    };
     let first = hold(None, "c1", &Ok(Verdict::Absent), minute(0));
     let is_stuck = |commit, verdict, at| hold(first.as_ref(), commit, &verdict, minute(at)).map(|hold| hold.is_stuck);
     assert_eq!(hold(first.as_ref(), "c1", &Ok(Verdict::Absent), minute(9)), first, "polling writes nothing");
     assert_eq!(is_stuck("c1", Ok(Verdict::Absent), 10), Some(true));
     assert_eq!(is_stuck("c2", Ok(Verdict::Absent), 10), Some(false));
     assert_eq!([119, 120].map(|at| is_stuck("c1", running("test"), at)), [Some(false), Some(true)]);
-    assert_eq!(is_stuck("c1", Err(Failure::temporary("no answer")), 0), Some(true));
+    assert_eq!(is_stuck("c1", Err(Failure::lasting("no right")), 0), Some(true));
     assert_eq!(is_stuck("c1", Ok(Verdict::Passed), 500), None);
     let names = ["a\x1b[2J", "b", "c", "d"].map(str::to_owned).to_vec();
     let red = hold(None, "c1", &Ok(Verdict::Failed(names)), minute(0)).unwrap();
     assert_eq!((red.reason.as_str(), red.is_stuck), ("its CI has failed: a, b, c and 1 more", true));
+}
+
+#[test]
+fn a_warning_at_gitea_is_a_failure() {
+    let warned = json!({"statuses": [{"id": 1, "context": "jenkins", "status": "warning"}]});
+    let pages = [("page=1", 200, warned), ("page=2", 200, json!({"statuses": null}))];
+    assert_eq!(read(Kind::Gitea, &pages), failed("jenkins"));
+}
+
+#[test]
+fn a_failed_run_is_not_replaced_by_a_skipped_one_or_by_one_for_another_event_or_branch() {
+    let run = |id: u64, event: &str, branch: &str, result: &str| {
+        let mut run = workflow(id, Some(result));
+        (run["event"], run["head_branch"]) = (json!(event), json!(branch));
+        run
+    };
+    for later in
+        [run(2, "push", "main", "skipped"), run(2, "schedule", "main", "success"), run(2, "push", "v1", "success")]
+    {
+        let runs = json!([run(1, "push", "main", "failure"), later]);
+        assert_eq!(github(json!([]), json!([job(1, "lint", Some("success"))]), runs), failed("CI"));
+    }
+    let jobs = json!([
+        {"id": 1, "name": "test", "status": "failed", "ref": "main"},
+        {"id": 2, "name": "test", "status": "success", "ref": "v1"},
+    ]);
+    assert_eq!(read(Kind::GitLab, &[("page=1", 200, jobs)]), failed("test"));
+}
+
+#[test]
+fn a_busy_forge_makes_a_wait_stuck_only_after_five_minutes_in_a_row() {
+    let busy = || Err(Failure::temporary("no answer"));
+    let (mut polling, mut hold) = (Polling::default(), None);
+    for (at, verdict, is_stuck) in [
+        (0, busy(), false),
+        (1, running("test"), false),
+        (20, busy(), false),
+        (24, busy(), false),
+        (25, busy(), true),
+        (26, running("test"), false),
+        (27, failed("test"), true),
+        (28, busy(), true),
+    ] {
+        hold = polling.hold(hold.as_ref(), "c1", &verdict, minute(at));
+        assert_eq!(hold.as_ref().unwrap().is_stuck, is_stuck, "minute {at}");
+    }
+    assert_eq!(hold.unwrap().reason, "its CI has failed: test");
+}
+
+#[test]
+fn the_forge_is_asked_less_and_less_often_about_a_commit_in_trouble() {
+    let questions_in_second_hour = |verdict: Result<Verdict, Failure>| {
+        let (mut polling, mut count) = (Polling::default(), 0);
+        for now in (0..7200).step_by(30).map(Timestamp::from_secs) {
+            assert!(!polling.is_paused("c2", now));
+            if !polling.is_paused("c1", now) {
+                polling.hold(None, "c1", &verdict, now);
+                count += usize::from(now >= minute(60));
+            }
+        }
+        count
+    };
+    let verdicts = [running("test"), failed("test"), Err(Failure::temporary("the server limits the rate of requests"))];
+    assert_eq!(verdicts.map(questions_in_second_hour), [120, 12, 12]);
 }

@@ -11,7 +11,7 @@ use skep_os::locked;
 use tempfile::TempDir;
 
 use super::*;
-use crate::commit::tests::fetch;
+use crate::commit::tests::{fetch, set_url};
 use crate::git::tests::repository;
 
 /// The SHA-256 of `hello`.
@@ -58,7 +58,7 @@ impl Server {
 }
 
 /// Returns the lines of a script that add a submodule.
-fn submodule(path: &str, url: &str, commit: &str) -> String {
+pub(crate) fn submodule(path: &str, url: &str, commit: &str) -> String {
     format!(
         "mkdir -p {path}; git update-index --add --cacheinfo 160000,{commit},{path}; \
          git config -f .gitmodules submodule.{path}.path {path}; git config -f .gitmodules submodule.{path}.url {url}"
@@ -71,23 +71,43 @@ fn submodule_of(path: &str, repository: &TempDir) -> String {
     submodule(path, &format!("../{name}"), &format!("$(git -C {folder} rev-list --max-parents=0 HEAD)"))
 }
 
-/// Returns a repository whose file `logo` is `hello` in the LFS server at this URL.
-fn with_lfs_file(server: &str, size: u64) -> TempDir {
-    repository(&format!(
-        "printf 'version https://git-lfs.github.com/spec/v1\noid sha256:{HELLO}\nsize {size}\n' >logo; \
-         git config -f .lfsconfig lfs.url {server}/lfs"
-    ))
+/// Returns the line of a script that writes an LFS pointer to `hello`.
+pub(crate) fn pointer(path: &str, size: u64) -> String {
+    format!("printf 'version https://git-lfs.github.com/spec/v1\noid sha256:{HELLO}\nsize {size}\n' >{path}")
 }
 
-/// Reads a file as a stack would whose repository is on `own_server`. A commit may name other servers in `role`.
-async fn read_as(role: &str, repository: &TempDir, own_server: &str, path: &str) -> Result<String, String> {
+/// Returns a repository whose file `logo` is `hello` in the LFS server of `ada/shop` at this URL.
+fn with_lfs_file(server: &str, size: u64) -> TempDir {
+    repository(&format!("{}; git config -f .lfsconfig lfs.url {server}/ada/shop.git/info/lfs", pointer("logo", size)))
+}
+
+/// Completes a commit as for an admin's stack whose repository is on `own_server`. The commit is built in `role`.
+async fn complete<T: Send + 'static>(
+    role: &str,
+    own_server: &str,
+    commit: Commit,
+    permits: usize,
+    load: impl Fn(&Commit) -> Result<T, FileError> + Send + 'static,
+) -> Result<Result<T, FileError>, GitError> {
     let address = GitAddress::parse(&format!("{own_server}/ada/shop")).unwrap();
     let requested = GitDeployRequest { address, credentials: SecretBytes("ada:hunter2".into()), ..Default::default() };
-    let roles = Roles { on_own_server: Role::Admin, elsewhere: role.parse().unwrap() };
-    let completion = Completion { folder: repository.path(), requested: &requested, roles };
-    let (commit, path) = (fetch(repository.path(), "").await.unwrap(), format!("{ROOT}/{path}"));
-    let loaded = completion.load(commit, move |commit| commit.read(&path, u64::MAX)).await;
-    let (_, content) = loaded.map_err(|error| NodeError::from(error).to_string())?;
+    let roles = Roles { on_own_server: Role::Admin, of_commit: role.parse().unwrap() };
+    let (folder, permits) = (tempfile::tempdir().unwrap(), Semaphore::new(permits));
+    let completion = Completion { folder: folder.path(), requested: &requested, roles, permits: &permits };
+    let attempt = move |commit: &Commit| {
+        let result = load(commit);
+        Attempt { has_succeeded: result.is_ok(), result }
+    };
+    Ok(completion.load(commit, attempt).await?.1)
+}
+
+async fn read_as(role: &str, repository: &TempDir, own_server: &str, path: &str) -> Result<String, String> {
+    let (mut commit, path) = (fetch(repository.path(), "").await.unwrap(), format!("{ROOT}/{path}"));
+    if !own_server.is_empty() {
+        set_url(&mut commit, &format!("{own_server}/ada/shop"));
+    }
+    let loaded = complete(role, own_server, commit, 1, move |commit| commit.read(&path, u64::MAX)).await;
+    let content = loaded.map_err(|error| NodeError::from(error).to_string())?;
     content.map(|bytes| String::from_utf8(bytes).unwrap()).map_err(|error| error.to_string())
 }
 
@@ -139,7 +159,7 @@ fn lfs_server(href: impl Fn() -> String + Send + 'static, elsewhere: &str) -> Se
     Server::start(move |path| {
         let download = json!({"href": href(), "header": {"Authorization": format!("Basic {BASIC}")}});
         match path {
-            "/lfs/objects/batch" => (
+            "/ada/shop.git/info/lfs/objects/batch" => (
                 "200 OK".to_owned(),
                 json!({"objects": [{"oid": HELLO, "actions": {"download": download}}]}).to_string(),
             ),
@@ -176,4 +196,74 @@ async fn an_lfs_file_with_another_hash_or_size_is_refused() {
         let error = read(&with_lfs_file(&own.url, size), &own.url, "logo").await.unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_link_from_another_lfs_server_to_the_own_server_gets_no_credentials_and_no_other_host() {
+    let own = Server::always("200 OK", "hello");
+    let download = json!({"href": format!("{}/file", own.url), "header": {"Host": "other.test"}});
+    let batch = json!({"objects": [{"oid": HELLO, "actions": {"download": download}}]}).to_string();
+    let other = Server::start(move |_| ("200 OK".to_owned(), batch.clone()));
+    assert_eq!(read(&with_lfs_file(&other.url, 5), &own.url, "logo").await.unwrap(), "hello");
+    assert_eq!((own.got_credentials(), other.got_credentials()), (vec![false], vec![false]));
+    assert!(!locked(&own.heads)[0].contains("other.test"));
+}
+
+#[tokio::test]
+async fn the_commit_of_an_admins_remote_repository_cannot_name_the_loopback() {
+    // No request goes to this address, because the commit is read from a folder.
+    const REMOTE: &str = "https://192.0.2.1";
+    let near = Server::always("404 Not Found", "");
+    let with_submodule = repository(&submodule("theme", &format!("{}/theme", near.url), &"1".repeat(40)));
+    for (shop, path) in [(with_lfs_file(&near.url, 5), "logo"), (with_submodule, "theme/a")] {
+        let error = read(&shop, REMOTE, path).await.unwrap_err();
+        assert!(error.ends_with("which a commit or a server may not name"), "{error}");
+    }
+    assert!(near.got_credentials().is_empty());
+}
+
+#[tokio::test]
+async fn a_load_that_can_do_without_a_submodule_fetches_nothing_and_needs_no_permit() {
+    let shop = repository(&submodule("docs", "../missing", &"1".repeat(40)));
+    let commit = fetch(shop.path(), "").await.unwrap();
+    let loaded = complete("admin", "", commit, 0, |commit| Ok(commit.entry("/repository/docs").is_ok()));
+    let loaded = tokio::time::timeout(Duration::from_mins(1), loaded).await;
+    assert!(matches!(loaded, Ok(Ok(Ok(false)))));
+}
+
+#[tokio::test]
+async fn a_submodule_is_fetched_for_an_optional_file_in_it() {
+    let theme = repository("echo A=1 >env");
+    let shop = repository(&submodule_of("theme", &theme));
+    let commit = fetch(shop.path(), "").await.unwrap();
+    let loaded = complete("admin", "", commit, 1, |commit| Ok(commit.read("/repository/theme/env", 9).is_ok())).await;
+    assert!(matches!(loaded, Ok(Ok(true))));
+}
+
+#[tokio::test]
+async fn a_part_that_cannot_be_fetched_now_is_no_refusal_of_the_commit() {
+    let server = Server::always("404 Not Found", "");
+    let with_submodule = repository(&submodule("logo", "../missing", &"1".repeat(40)));
+    for shop in [with_lfs_file(&server.url, 5), with_submodule] {
+        let commit = fetch(shop.path(), "").await.unwrap();
+        let loaded = complete("admin", "", commit, 1, |commit| commit.read("/repository/logo", 9)).await;
+        assert!(matches!(loaded, Err(GitError::Incomplete(_))));
+    }
+}
+
+#[tokio::test]
+async fn many_submodules_are_found_one_by_one_and_share_one_limit_of_size() {
+    let theme = repository("echo blue >a");
+    let paths = || (0..12).map(|number| format!("theme{number}"));
+    let shop = repository(&Vec::from_iter(paths().map(|path| submodule_of(&path, &theme))).join("; "));
+    let read_all =
+        move |commit: &Commit| paths().try_for_each(|path| commit.read(&format!("{ROOT}/{path}/a"), 9).map(drop));
+    let commit = fetch(shop.path(), "").await.unwrap();
+    assert!(matches!(complete("admin", "", commit, 1, read_all).await, Ok(Ok(()))));
+
+    let size_of_theme = crate::git::MAX_FETCH_BYTES - fetch(theme.path(), "").await.unwrap().allowance;
+    let mut commit = fetch(shop.path(), "").await.unwrap();
+    commit.allowance = size_of_theme * 5 / 2;
+    let error = NodeError::from(complete("admin", "", commit, 1, read_all).await.unwrap_err()).to_string();
+    assert!(error.contains("theme2: ") && error.ends_with("256 MiB when compressed"), "{error}");
 }
