@@ -1,5 +1,6 @@
 //! The record on disk of a container's network sandbox. A restarted daemon adopts the sandbox from this record.
 
+use std::cmp::Reverse;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -158,10 +159,10 @@ impl Record {
         self.endpoints.iter().find(is_of_pods)?.info.address.map(pod_gateway)
     }
 
-    /// Networks whose names are looked up, in order. The ingress network comes last.
+    /// Networks whose names are looked up, in order.
     pub(crate) fn name_networks(&self) -> Vec<NetworkId> {
         let mut endpoints: Vec<&Endpoint> = self.endpoints.iter().filter(|endpoint| endpoint.is_visible()).collect();
-        endpoints.sort_by_key(|endpoint| endpoint.info.network_name == INGRESS_NETWORK_NAME);
+        endpoints.sort_by_key(|endpoint| lookup_order(&self.request.container_name, &endpoint.info.network_name));
         endpoints.into_iter().map(|endpoint| endpoint.info.network_id.clone()).collect()
     }
 
@@ -196,4 +197,29 @@ impl Record {
 
 fn path(directory: &Path, container: &ContainerId) -> PathBuf {
     directory.join(format!("{container}.json"))
+}
+
+/// Returns a key that sorts the networks of the container's own stack first, and the ingress network last. So `db` is
+/// the own stack's database, even if another stack has a `db` on a shared network. A stack's containers and networks
+/// have names that begin with `STACK_`.
+fn lookup_order(container: &str, network: &str) -> (bool, Reverse<usize>) {
+    let words = container.split_inclusive('_').zip(network.split_inclusive('_'));
+    let common_words = words.take_while(|(own, other)| own == other && own.ends_with('_')).count();
+    (network == INGRESS_NETWORK_NAME, Reverse(common_words))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_looked_up_on_the_networks_of_the_own_stack_first() {
+        let sorted = |container: &str| {
+            let mut networks = [INGRESS_NETWORK_NAME, "shared", "my_blog_default", "my_shop_default"];
+            networks.sort_by_key(|network| lookup_order(container, network));
+            networks
+        };
+        assert_eq!(sorted("my_shop_web.1.x"), ["my_shop_default", "my_blog_default", "shared", INGRESS_NETWORK_NAME]);
+        assert_eq!(sorted("web"), ["shared", "my_blog_default", "my_shop_default", INGRESS_NETWORK_NAME]);
+    }
 }
