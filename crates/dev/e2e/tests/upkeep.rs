@@ -33,7 +33,8 @@ fn a_drain_waits_for_tasks_and_data_and_names_what_cannot_leave() {
     shell.soon("skep volume ls", "ready");
 
     shell.sh("skep node drain node1").ok();
-    shell.sh("skep node drain node2").fails("use --yes");
+    let plan = shell.sh("skep node drain node2").fails("use --yes");
+    assert!(plan.contains("this command ends with an error"), "{plan}");
     shell.says("docker node inspect -f '{{.Spec.Availability}}' node2", "active");
     shell.sh("skep node activate node1").ok();
 

@@ -205,7 +205,7 @@ pub(crate) async fn token(api: &Api, command: TokenCommand) -> anyhow::Result<()
                 api.get::<Vec<_>>(TOKENS).await?.into_iter().map(row),
             )
         }
-        TokenCommand::Rm { names } => api.remove(TOKENS, &names).await,
+        TokenCommand::Rm { names } => api.remove_with(TOKENS, &names, "?effect=1").await,
     }
 }
 

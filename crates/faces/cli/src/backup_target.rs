@@ -23,6 +23,7 @@ use crate::volume::words;
 use crate::{complete, recovery_copy};
 
 pub(crate) const TARGET: &str = "/skep/backup-target";
+const NO_KEY: &str = "no key was printed";
 
 #[derive(Subcommand)]
 pub enum TargetCommand {
@@ -99,20 +100,28 @@ pub struct SetArgs {
 pub(crate) async fn run(daemon: &Daemon, command: TargetCommand) -> anyhow::Result<()> {
     match command {
         TargetCommand::Set(arguments) => {
+            let reason = if arguments.second { "the second target has no key of its own to print" } else { NO_KEY };
             let outcome = async { set(&Api::of(daemon)?, *arguments).await }.await;
-            recovery_copy::warn_if_output_was_emptied();
+            recovery_copy::warn_if_output_was_emptied(reason);
             outcome
         }
         TargetCommand::ChangeKey => {
             let outcome = change_key(daemon).await;
-            recovery_copy::warn_if_output_was_emptied();
+            recovery_copy::warn_if_output_was_emptied(NO_KEY);
             outcome
         }
         TargetCommand::Inspect { which, format } => {
             let api = Api::of(daemon)?;
             let target: TargetRow = api.get(&format!("{TARGET}?{which}")).await?;
             recovery_copy::warn_if_outdated(&api).await;
-            format.report(&target, || writeln!(io::stdout(), "{}", words::target(&target).join("\n")))
+            let mut lines = words::target(&target);
+            // A manager of release 0.2.0 answers with its only target.
+            let second = api.get::<TargetRow>(&format!("{TARGET}?{}", Which { second: true })).await.ok();
+            if let Some(second) = second.filter(|second| second.url != target.url) {
+                lines.extend([String::new(), "The second target:".to_owned()]);
+                lines.extend(words::target(&second));
+            }
+            format.report(&target, || writeln!(io::stdout(), "{}", lines.join("\n")))
         }
         TargetCommand::Rm { which, consent } => remove(&Api::of(daemon)?, which, &consent).await,
         TargetCommand::Password { volume, recovery_key_file } => {

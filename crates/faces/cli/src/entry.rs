@@ -38,7 +38,7 @@ pub fn main<T: clap::Parser>(mut arguments: Vec<OsString>, run: fn(T) -> anyhow:
     until_output_is_closed(|| {
         run(cli).unwrap_or_else(|error| {
             for line in format!("skep: {error:#}").lines() {
-                eprintln!("{}", plain(&RpcCode::removed_from(line)));
+                eprintln!("{}", plain(&without_request(&RpcCode::removed_from(line))));
             }
             if let Some(advice) = advice(&error) {
                 eprintln!("{advice}");
@@ -46,6 +46,17 @@ pub fn main<T: clap::Parser>(mut arguments: Vec<OsString>, run: fn(T) -> anyhow:
             ExitCode::FAILURE
         })
     })
+}
+
+/// Removes the HTTP method and path from the refusal of a role, because the user has typed neither.
+fn without_request(line: &str) -> String {
+    let shortened = || {
+        let (caller, rest) = line.split_once(") may not ")?;
+        let (request, reason) = rest.split_once(": ")?;
+        let (method, _) = request.split_once(" /")?;
+        method.bytes().all(|letter| letter.is_ascii_uppercase()).then(|| format!("{caller}) may not do this: {reason}"))
+    };
+    shortened().unwrap_or_else(|| line.to_owned())
 }
 
 /// Reads a command line, which begins with the program's name. Aliases are replaced in it.
@@ -133,5 +144,21 @@ fn advice(error: &anyhow::Error) -> Option<String> {
             crate::other_manager::switch()
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusal_of_a_role_is_shown_without_method_and_path() {
+        let refusal = "token ci (operator:shop) may not POST /skep/stacks/shop/plan: service web: it needs an admin";
+        assert_eq!(
+            without_request(refusal),
+            "token ci (operator:shop) may not do this: service web: it needs an admin"
+        );
+        let other = "token ci (operator:shop) may not mount /etc: it needs an admin";
+        assert_eq!(without_request(other), other);
     }
 }

@@ -146,7 +146,13 @@ impl Drain {
         let must_ask = strands_data && !self.consent.force && node.spec.availability != "drain";
         if must_ask || !self.quiet {
             let lines = volume::words::drain(&preview).into_iter().filter(|line| !line.is_empty());
-            consent::explain(&Vec::from_iter(lines));
+            let outlook = strands_data.then(|| {
+                format!(
+                    "While a volume stays, {name} is not empty, and this command ends with an error. For a volume that \
+                     no service uses, run `skep volume move VOLUME NODE` or `skep volume rm VOLUME`."
+                )
+            });
+            consent::explain(&Vec::from_iter(lines.chain(outlook)));
         }
         if must_ask {
             consent::ask()?;

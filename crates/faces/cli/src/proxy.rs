@@ -97,7 +97,10 @@ pub(crate) async fn run(api: &Api, command: ProxyCommand) -> anyhow::Result<()> 
             );
             write!(std::io::stdout(), "{}", status.authority)?;
         }
-        ProxyCommand::Set { .. } | ProxyCommand::Unset { .. } | ProxyCommand::Retry | ProxyCommand::TakeOver(_) => {}
+        ProxyCommand::Retry => {
+            eprintln!("Any failed order is repeated now. `skep proxy certificates` shows the result.")
+        }
+        ProxyCommand::Set { .. } | ProxyCommand::Unset { .. } | ProxyCommand::TakeOver(_) => {}
     }
     warn(&status.warnings);
     Ok(())

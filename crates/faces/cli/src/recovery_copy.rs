@@ -55,9 +55,9 @@ pub(crate) async fn warn_if_outdated(api: &Api) {
 }
 
 /// The shell empties the file of `>recovery.key` before the command runs, also if that has no key to print.
-pub(crate) fn warn_if_output_was_emptied() {
+pub(crate) fn warn_if_output_was_emptied(reason: &str) {
     let output = system::unbuffered(io::stdout()).and_then(|file| file.metadata());
     if output.is_ok_and(|output| output.is_file() && output.len() == 0) {
-        eprintln!("WARNING: no key was printed, so the output's file is empty. If it had your recovery key, {CHANGE}.");
+        eprintln!("WARNING: {reason}, so the output's file is empty. If it had your recovery key, {CHANGE}.");
     }
 }

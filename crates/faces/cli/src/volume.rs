@@ -14,6 +14,7 @@ mod undo;
 pub(crate) mod words;
 
 use std::io::{self, Write};
+use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
@@ -23,7 +24,7 @@ use skep_model::monitoring::overview::{DrainPreview, VolumeRow};
 use skep_model::text::plain;
 
 use self::backups::{BackupArgs, RestoreArgs, SnapshotsArgs};
-use crate::api::{Api, decode, escaped};
+use crate::api::{Api, PATIENCE, decode, escaped};
 use crate::complete;
 use crate::consent::{self, Consent};
 use crate::format::{Format, List};
@@ -272,6 +273,7 @@ pub(crate) async fn run(api: &Api, mut command: VolumeCommand) -> anyhow::Result
             for volume in &volumes {
                 let is_used = !api.get::<VolumeRow>(&path(volume)).await?.users.is_empty();
                 anyhow::ensure!(!is_used, "a service mounts {volume}: deploy without it, or remove its stack first");
+                await_last_task(api, volume).await;
                 with_consent(api, volume, &DestructiveCommand::Forget, &consent).await?;
             }
             Ok(())
@@ -281,6 +283,23 @@ pub(crate) async fn run(api: &Api, mut command: VolumeCommand) -> anyhow::Result
                 node.map_or(DestructiveCommand::Forget, |node| DestructiveCommand::Discard { node, copy });
             with_consent(api, &volume, &destructive_command, &consent).await
         }
+    }
+}
+
+/// Waits while a task of a service that was just removed or changed still has the volume. The removal reports any other
+/// refusal.
+async fn await_last_task(api: &Api, volume: &str) {
+    const POLL_PERIOD: Duration = Duration::from_millis(200);
+    let began = Instant::now();
+    let mut has_told = false;
+    while let Err(error) = DestructiveCommand::Forget.submit(api, volume, true).await
+        && error.to_string().contains("uses it; stop it first")
+        && began.elapsed() < PATIENCE
+    {
+        if !std::mem::replace(&mut has_told, true) {
+            eprintln!("Waiting until the last task that uses {volume} has stopped.");
+        }
+        tokio::time::sleep(POLL_PERIOD).await;
     }
 }
 

@@ -44,6 +44,20 @@ impl Issuer {
     }
 }
 
+/// Order of the certificates for one name. The greatest is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rank {
+    /// True for a user's own certificate that is valid for more than a day.
+    pub is_preferred: bool,
+    pub not_after: Timestamp,
+}
+
+impl Rank {
+    pub fn new(is_brought: bool, not_after: Timestamp, now: Timestamp) -> Self {
+        Self { is_preferred: is_brought && not_after > now.plus(Duration::from_hours(24)), not_after }
+    }
+}
+
 /// The names and dates of a certificate that the swarm has.
 #[derive(Clone, Debug)]
 pub struct Validity {

@@ -66,9 +66,13 @@ fn the_second_target_gets_backups_and_brings_the_swarm_back_while_the_first_is_g
 fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
     let Some(swarm) = production() else { return };
     swarm.sh("skep backup target set $PWD/target --keep last=9; skep token create leaver --role admin").ok();
-    swarm.sh("mkdir second; skep backup target set --second $PWD/second; skep backup now").ok();
+    swarm.says("mkdir second; skep backup target set --second $PWD/second >emptied", "no key of its own to print");
+    swarm.says("skep backup target inspect", "The second target:");
+    swarm.sh("skep backup now").ok();
     let state = swarm.snapshots("_swarm").pop().expect("a snapshot");
     swarm.await_upkeep("data");
+    let plan = swarm.sh("skep backup restore data").fails("--yes");
+    assert!(!plan.contains("NEWER"), "the second target has the same backup: {plan}");
     swarm.sh("skep token rm leaver; cp key old").ok();
     for _ in 0..2 {
         swarm.says(

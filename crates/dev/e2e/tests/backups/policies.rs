@@ -68,7 +68,7 @@ fn a_lost_schedule_is_an_alert_and_a_misspelt_label_is_refused() {
     swarm.await_idle();
     swarm.sh("docker service rm job; skep settings set alerts.delay=1s; skep backup target set $PWD/other --schedule off").ok();
     swarm.soon("skep alert ls", "backup-unscheduled");
-    swarm.sh("skep backup policy data --schedule @yearly").ok();
+    swarm.says("skep backup policy data --schedule @yearly", "has backups on the schedule");
     swarm.soon("skep alert ls | grep -c backup", "0");
 
     let misspelt = SHOP.replace("{data: ,", "{data: {labels: {skep.bakup: '@daily'}},");

@@ -36,6 +36,12 @@ fn one_list_has_snapshots_and_copies_and_one_command_goes_back_to_each() {
     shop.exits(0, &format!("skep volume undo data {}", oldest("copy")));
     swarm.soon("docker exec shop_db.1 cat /data/rows", "friday");
     has(&shop.exits(1, "skep volume undo data 12345678"), &["skep volume history"]);
+
+    // Without `init`, the program ignores SIGTERM, so its task outlasts the service.
+    let slow = "--no-resolve-image --stop-grace-period 3s --mount src=spare,dst=/data busybox sleep 1d";
+    swarm.sh(&format!("docker service create -d --name slow {slow}")).ok();
+    swarm.lab.await_running("slow", 1);
+    swarm.sh("docker service rm slow; skep volume rm --yes spare").ok();
 }
 
 #[test]

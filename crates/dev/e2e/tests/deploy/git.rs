@@ -186,7 +186,7 @@ fn a_webhook_builds_and_deploys_in_the_present_role_of_an_operator() {
         assert!(answer.contains("web") || answer.contains("stack.deploy"), "{path}: {answer}");
         assert!(!answer.contains("hunter2") && !answer.contains(&secret[..64]), "{path}: {answer}");
     }
-    shell.sh("skep token rm ci").ok();
+    shell.says("skep token rm ci", "The stack shop no longer follows its branch");
     shell.soon(&format!("{} -X POST; {}", api("/skep/stacks/shop/git/check"), api("/skep/stacks")), "no longer valid");
 }
 

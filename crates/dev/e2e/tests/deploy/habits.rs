@@ -28,6 +28,8 @@ fn short_commands_do_the_job_and_docker_gets_the_others_of_its_groups() {
     shop.exits(0, "skep compose restart web");
     shell.soon("skep timeline --kind change", "root restarted web of the stack shop.");
 
+    has(&shop.exits(0, "skep stop report; skep schedule ls"), &["no run yet, stopped"]);
+
     // The second command is the docker CLI's, and the error of the last is Docker's.
     shop.exits(0, "echo a | skep secret set key -; skep service update -d --secret-add key shop_web");
     let refusal = shop.exits(1, "skep secret rm key");

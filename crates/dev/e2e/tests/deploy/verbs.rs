@@ -193,10 +193,13 @@ volumes: {data: }";
 
     shop.sh("skep restart wroker").fails("Did you mean worker?");
     shop.sh("skep ps -p shpo").fails("Did you mean shop?");
+    shop.exits(0, "COMPOSE_PROJECT_NAME=blog skep exec shop_web true");
+    shop.exits(1, "skep exec -p blog shop_web true");
     shop.sh("skep stack rm").fails("name the stack");
     shop.inside("web", "touch /data/row /uploads/photo");
     shop.sh("skep down -v").fails("THE DATA in shop_data.");
-    shop.exits(0, &format!("skep down -vy; {DEPLOY}"));
+    has(&shop.exits(0, "skep down -vy"), &["These volumes stay", "shop_files.uploads"]);
+    shop.exits(0, DEPLOY);
     assert_eq!(shop.inside("web", "ls /data; ls /uploads"), "photo");
     shop.exits(0, "skep volume undo shop_data");
     shell.soon("skep exec -p shop web ls /data", "row");

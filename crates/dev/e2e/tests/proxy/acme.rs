@@ -80,7 +80,7 @@ fn each_challenge_gives_all_hosts_a_certificate_by_one_order() {
         &(router("c", "c.dns.test", "dns") + " -l 'traefik.http.routers.c.tls.domains[0].main=*.dns.test'"),
     );
     swarm.soon("skep explain c", "Ordering a certificate for *.dns.test failed: cannot run");
-    swarm.sh("mv later hook; skep proxy retry").ok();
+    swarm.says("mv later hook; skep proxy retry", "is repeated now");
     let all = |node| {
         format!(
             "TO=$NODE{node} get --cacert root.pem https://alpn.test https://http.test https://c.dns.test | grep -c ^name | sed s/3/all/"

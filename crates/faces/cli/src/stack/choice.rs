@@ -48,6 +48,11 @@ impl StackChoice {
         Ok(self.preview.as_ref().map(|name| stack_name(&stack, name)).unwrap_or(stack))
     }
 
+    /// Whether no flag chooses the project, so that the working directory does.
+    pub(super) fn is_implicit(&self) -> bool {
+        self.arguments().is_empty()
+    }
+
     /// Returns the same choice as flags of `skep deploy`.
     pub(super) fn arguments(&self) -> Vec<String> {
         let flag = |name: &'static str| move |value: &String| format!("--{name}={value}");

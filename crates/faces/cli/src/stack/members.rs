@@ -2,6 +2,7 @@
 
 use anyhow::{Context, ensure};
 use serde_json::json;
+use skep_api::service::Service;
 use skep_api::task::Task;
 use skep_model::STACK_LABEL;
 use skep_model::monitoring::overview::{StackDetail, StackMember};
@@ -16,6 +17,16 @@ pub(super) fn find<'a>(stack: &str, members: &'a [StackMember], name: &str) -> a
     found
         .or(members.iter().find(|member| member.service.name == name))
         .with_context(|| no_such_service(stack, name, &names()))
+}
+
+/// Returns the stack that has the service `name`: the folder's stack, or else the stack that has this full name.
+pub(super) async fn stack_with(api: &Api, folder_stack: &str, name: &str) -> String {
+    let services: Vec<Service> = api.get("/services").await.unwrap_or_default();
+    let stack_of = |full_name: &str| {
+        services.iter().find(|service| service.spec.name == full_name)?.spec.labels.get(STACK_LABEL).cloned()
+    };
+    let is_of_folder = stack_of(&format!("{folder_stack}_{name}")).is_some();
+    stack_of(name).filter(|_| !is_of_folder).unwrap_or_else(|| folder_stack.to_owned())
 }
 
 /// Returns the query that lists the stack's services or tasks.

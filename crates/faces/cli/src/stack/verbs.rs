@@ -90,7 +90,14 @@ impl Verb {
                     .perform_awake(async |api: &Api, stack: &str, flags| run::run(api, stack, &choice, flags).await)
                     .await;
             }
-            Self::Exec(verb) => return verb.perform_awake(process::exec).await,
+            Self::Exec(verb) => {
+                let takes_other_stacks = verb.choice.is_implicit();
+                return verb
+                    .perform_awake(async |api: &Api, stack: &str, flags| {
+                        process::exec(api, stack, takes_other_stacks, flags).await
+                    })
+                    .await;
+            }
             Self::Cp(verb) => verb.perform_awake(copy::run).await?,
             Self::Restart(verb) => verb.announced()?.perform(lifecycle::restart).await?,
             Self::Stop(verb) => verb.announced()?.perform(lifecycle::stop).await?,

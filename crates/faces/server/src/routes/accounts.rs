@@ -49,9 +49,11 @@ pub(crate) fn routes() -> Vec<Route> {
             .unaudited()
             .body(FORM_BYTES)
             .manual(doc("Creates a token.").takes::<NewToken>().status(201).returns::<CreatedToken>()),
-        delete("/skep/tokens/{name}", Need::Admin, remove_token)
-            .unaudited()
-            .manual(doc("Removes a token, and ends its streams.").status(204)),
+        delete("/skep/tokens/{name}", Need::Admin, remove_token).unaudited().manual(
+            doc("Removes a token, and ends its streams.")
+                .query("effect", "With `1`, answers 200, with `Consequences`: what has ended.")
+                .status(204),
+        ),
         get("/skep/audit", Need::Admin, audit).unaudited().forward(Forward::ToNamedNode).manual(
             doc("Returns the last lines of this manager's audit log, the newest first.")
                 .query("tail", "Number of lines: 1,000 by default, at most 10,000.")
@@ -91,10 +93,14 @@ async fn update_account(
 async fn remove_account(admission: Admission, Path(name): Path<String>, query: Params) -> Result<Response> {
     let heir = query.flag("keepTokens").then(|| admission.person());
     let consequences = admission.write(Intent::RemoveAccount { name, heir }).await?.warnings;
-    Ok(match query.flag("effect") {
+    Ok(removal_response(consequences, &query))
+}
+
+fn removal_response(consequences: Vec<String>, query: &Params) -> Response {
+    match query.flag("effect") {
         true => Json(Effect { consequences, ..Effect::default() }).into_response(),
         false => StatusCode::NO_CONTENT.into_response(),
-    })
+    }
 }
 
 async fn reset_second_factor(admission: Admission, Path(name): Path<String>) -> Result<StatusCode> {
@@ -124,9 +130,9 @@ async fn create_token(
     Ok((StatusCode::CREATED, Json(CreatedToken { token: text })))
 }
 
-async fn remove_token(admission: Admission, Path(name): Path<String>) -> Result<StatusCode> {
-    admission.write(Intent::RemoveResource(ResourceKey::of::<Token>(&name))).await?;
-    Ok(StatusCode::NO_CONTENT)
+async fn remove_token(admission: Admission, Path(name): Path<String>, query: Params) -> Result<Response> {
+    let consequences = admission.write(Intent::RemoveResource(ResourceKey::of::<Token>(&name))).await?.warnings;
+    Ok(removal_response(consequences, &query))
 }
 
 /// The last lines of this manager's log.

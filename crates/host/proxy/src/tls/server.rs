@@ -11,7 +11,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use skep_model::Timestamp;
 use skep_model::containers::secret::Secret;
 use skep_model::routing::proxy::Purpose;
-use skep_routes::certificates::served_names;
+use skep_routes::certificates::{Rank, served_names};
 use skep_routes::settings::TlsOptions;
 
 use super::{authority, pem};
@@ -49,18 +49,9 @@ struct Candidate {
     not_after: Timestamp,
 }
 
-/// Order of the certificates for one name. The greatest is served. It is computed for each handshake, because the clock
-/// may have been wrong when the certificates came.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
-    /// True for a user's own certificate that is valid for more than a day.
-    is_preferred: bool,
-    not_after: Timestamp,
-}
-
-fn best(candidates: &[Candidate], tomorrow: Timestamp) -> Option<(Rank, &Arc<CertifiedKey>)> {
-    let rank =
-        |it: &Candidate| Rank { is_preferred: it.is_brought && it.not_after > tomorrow, not_after: it.not_after };
+/// The rank is computed for each handshake, because the clock may have been wrong when the certificates came.
+fn best(candidates: &[Candidate], now: Timestamp) -> Option<(Rank, &Arc<CertifiedKey>)> {
+    let rank = |it: &Candidate| Rank::new(it.is_brought, it.not_after, now);
     // The first certificate is served if several have the same rank.
     candidates.iter().rev().map(|candidate| (rank(candidate), &candidate.key)).max_by_key(|(rank, _)| *rank)
 }
@@ -87,11 +78,12 @@ impl Certificates {
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default();
-        let tomorrow = skep_os::clock::now().plus(Duration::from_hours(24));
-        let wildcard = name.split_once('.').and_then(|(_, parent)| best(self.wildcards.get(parent)?, tomorrow));
+        let now = skep_os::clock::now();
+        let tomorrow = now.plus(Duration::from_hours(24));
+        let wildcard = name.split_once('.').and_then(|(_, parent)| best(self.wildcards.get(parent)?, now));
         // A wildcard wins if only it is a user's own, or on the last day of the exact certificate.
         let wildcard_rank = wildcard.map(|(rank, _)| Rank { not_after: rank.not_after.min(tomorrow), ..rank });
-        let exact = self.exact.get(name).and_then(|candidates| best(candidates, tomorrow));
+        let exact = self.exact.get(name).and_then(|candidates| best(candidates, now));
         let exact = exact.filter(|(rank, _)| rank.is_preferred || wildcard_rank <= Some(*rank));
         exact.or(wildcard).map(|(_, key)| key).or(self.default.as_ref()).cloned()
     }

@@ -74,3 +74,11 @@ fn a_restore_of_the_newest_snapshot_mentions_the_data_that_was_replaced_before_i
     let told = swarm.ask(ADMIN, &restore(DATA, |_| ())).unwrap().reply.warnings.join(" ");
     assert!(told.contains(&format!("`skep volume undo {DATA} kept` takes it")), "{told}");
 }
+
+#[test]
+fn an_undo_does_not_point_at_the_backup_of_the_data_that_it_replaces() {
+    let mut swarm = with_states([1, 3, 3]);
+    swarm.set_aside("n1", "replaced", 2);
+    let told = swarm.ask(ADMIN, &undo(None)).unwrap().reply.warnings.join(" ");
+    assert!(told.contains("goes on with the copy replaced") && !told.contains("NEWER"), "{told}");
+}

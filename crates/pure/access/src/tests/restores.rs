@@ -210,3 +210,17 @@ fn a_volume_that_its_stack_has_given_up_does_not_hold_the_restore_back() {
     assert_eq!(chosen, format!("{DATA}=d2"));
     assert!(warnings.contains("had given them up: shop_old."), "{warnings}");
 }
+
+#[test]
+fn the_restore_of_a_stack_leaves_out_a_volume_that_was_removed() {
+    let mut swarm = with_target();
+    swarm.settle("shop_old", "shop");
+    swarm.save("shop_old", snapshot("o1", 1));
+    swarm.save(DATA, snapshot("d1", 1));
+    assert_eq!(swarm.restores(&shop("")).0, "shop_data=d1 shop_old=o1");
+    swarm.ask(ADMIN, &Intent::ForgetVolume { name: "shop_old".into() }).unwrap();
+    let (chosen, warnings) = swarm.restores(&shop(""));
+    assert_eq!(chosen, "shop_data=d1");
+    assert!(warnings.contains("had given them up: shop_old."), "{warnings}");
+    assert_eq!(swarm.restores(&shop("d1")).0, "shop_data=d1 shop_old=o1");
+}

@@ -107,13 +107,18 @@ impl Subject<'_> {
         Some(AutomationRow { service, feature, rule, state, problem: problem.unwrap_or_default() })
     }
 
+    /// Returns the state of a schedule that `skep stop` has paused.
+    fn stopped(&self) -> Option<String> {
+        self.view.is_stopped(&self.service.id).then(|| "stopped".to_owned())
+    }
+
     fn schedule(&self) -> Option<AutomationRow> {
         let cron = self.view.policy::<Cron>(&self.service.spec)?;
         let rule = cron.schedule.map_or_else(|| "only on request".to_owned(), |schedule| schedule.to_string());
         let blank = Default::default();
         let timetable = self.record.timetable.as_ref().unwrap_or(&blank);
         let last = timetable.last_started().map(|run| format!("run {} {}", run.number, run.state.as_str()));
-        let next = timetable.next_due.map(|due| format!("next at {due}"));
+        let next = self.stopped().or_else(|| timetable.next_due.map(|due| format!("next at {due}")));
         let state = join([last.or_else(|| Some("no run yet".to_owned())), next]);
         let judged = timetable
             .runs
@@ -155,7 +160,7 @@ impl Subject<'_> {
         self.row(
             AutomationFeature::Schedule,
             rules.join(", "),
-            last.unwrap_or_else(|| "no run yet".to_owned()),
+            join([last.or_else(|| Some("no run yet".to_owned())), self.stopped()]),
             problem,
         )
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::routing::certificate::{Certificate, FailedOrder, is_public_reason};
+use skep_model::routing::certificate::{Certificate, EAST_WEST_ISSUER, FailedOrder, is_public_reason};
 use skep_model::routing::certificate_request::CertificateRequest;
 use skep_model::routing::proxy::CertificateStatus;
-use skep_routes::certificates::{Issuer, Validity};
+use skep_routes::certificates::{Issuer, Rank, Validity};
 use skep_routes::rule::covers;
 use skep_store::View;
 
@@ -24,14 +24,21 @@ pub fn rows(
     let held = held(view, describe);
     let usage = Usage::of(view, &held, now);
     let mut rows = Vec::new();
-    for Held { name: secret_name, validity, .. } in held {
-        let error = why_invalid(&validity, now).unwrap_or_default();
-        let issuer = validity.issuer.unwrap_or_else(|| format!("secret {secret_name}"));
-        let expires = validity.not_after.to_string();
-        rows.extend(validity.names.into_iter().map(|name| CertificateStatus {
-            name,
-            issuer: issuer.clone(),
-            expires: expires.clone(),
+    let mut best_ranks = BTreeMap::new();
+    for Held { validity, .. } in &held {
+        for name in &validity.names {
+            let best = best_ranks.entry(name).or_insert(None);
+            *best = rank(validity, now).max(*best);
+        }
+    }
+    for Held { name: secret_name, validity, .. } in &held {
+        let error = why_invalid(validity, now).unwrap_or_default();
+        let issuer = validity.issuer.clone().unwrap_or_else(|| format!("secret {secret_name}"));
+        let is_outranked = |name: &String| rank(validity, now).is_some_and(|own| Some(own) < best_ranks[name]);
+        rows.extend(validity.names.iter().map(|name| CertificateStatus {
+            name: name.clone(),
+            issuer: if is_outranked(name) { format!("{issuer} (not served)") } else { issuer.clone() },
+            expires: validity.not_after.to_string(),
             error: error.clone(),
         }));
     }
@@ -51,6 +58,12 @@ pub fn rows(
     }
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     rows
+}
+
+/// Returns `None` for the identity of a service, which visitors never get.
+fn rank(validity: &Validity, now: Timestamp) -> Option<Rank> {
+    let is_for_visitors = validity.issuer.as_deref() != Some(EAST_WEST_ISSUER);
+    is_for_visitors.then(|| Rank::new(validity.issuer.is_none(), validity.not_after, now))
 }
 
 fn why_invalid(validity: &Validity, now: Timestamp) -> Option<String> {

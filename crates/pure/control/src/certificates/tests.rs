@@ -318,6 +318,24 @@ fn no_proxy_is_sent_the_credentials_of_a_dns_provider() {
     assert!(sent.proxy_settings.is_empty());
 }
 
+#[test]
+fn of_two_certificates_for_one_name_the_list_marks_the_one_that_is_not_served() {
+    let mut leader = Leader::with_routes("shop.test");
+    let (order, _) = leader.next_order();
+    leader.succeed(&order);
+    let now = leader.world.now;
+    let end = now.plus(5 * DAY);
+    let bundle = format!("shop.test 0 {}", end.since(Timestamp::ZERO).as_secs());
+    let secret = Secret::for_proxy(SecretId::derived_from("own"), Purpose::Certificate, "shop.test", &bundle);
+    leader.world.apply(vec![Change::CreateSecret(Box::new(Secret { name: "own".into(), ..secret }))]);
+    let issuers = |at| {
+        let listed = rows(leader.world.view(), BTreeMap::new(), &describe, at);
+        Vec::from_iter(listed.into_iter().map(|row| row.issuer))
+    };
+    assert_eq!(issuers(now), ["secret own", "local (not served)"]);
+    assert_eq!(issuers(end), ["secret own (not served)", "local"]);
+}
+
 const RIGHT_TIME: Timestamp = Timestamp::from_secs(1_800_000_000);
 const HALF_A_YEAR: Duration = Duration::from_hours(182 * 24);
 

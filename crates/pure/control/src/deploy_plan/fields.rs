@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_model::Labels;
 use skep_model::containers::user_namespace;
 use skep_model::deploys::stack::plan::{FieldChange, HIDDEN};
+use skep_model::deploys::stack::variables::name_at;
 use skep_model::services::service::{Mode, ServiceSpec};
 use skep_model::services::task::{ConfigReference, ContainerSpec, SecretReference};
 use skep_store::View;
@@ -113,7 +114,7 @@ fn members(spec: &ServiceSpec) -> String {
 fn of_container(changes: &mut Changes, view: &View, old: &ContainerSpec, new: &ContainerSpec) {
     let secrets = |spec: &ContainerSpec| {
         let name = |used: &SecretReference| view.secret(&used.secret_id).map(|secret| secret.numbered_name());
-        spec.secrets.iter().map(|used| name(used).unwrap_or_else(|| used.secret_name.clone())).collect()
+        secret_files(spec).into_iter().map(|used| name(used).unwrap_or_else(|| used.secret_name.clone())).collect()
     };
     let configs = |spec: &ContainerSpec| {
         let name = |used: &ConfigReference| view.config(&used.config_id).map(|config| config.numbered_name());
@@ -123,7 +124,7 @@ fn of_container(changes: &mut Changes, view: &View, old: &ContainerSpec, new: &C
     changes.hidden_by_key("labels", &old.labels, &new.labels);
     changes.hidden_by_key("sysctls", &old.sysctls, &new.sysctls);
     changes.list("volumes", old.mounts != new.mounts, mounts(old), mounts(new));
-    changes.list("secrets", old.secrets != new.secrets, secrets(old), secrets(new));
+    changes.list("secrets", secret_files(old) != secret_files(new), secrets(old), secrets(new));
     changes.list("configs", old.configs != new.configs, configs(old), configs(new));
     let edited = old
         .shipped
@@ -167,9 +168,17 @@ fn of_container(changes: &mut Changes, view: &View, old: &ContainerSpec, new: &C
     }
 }
 
+/// Returns for each variable a text that changes with its value. A secret variable is stored as a secret, and a plain
+/// variable of the same name overrides it.
 fn variables(container: &ContainerSpec) -> BTreeMap<String, String> {
-    let pairs = container.env.iter().map(|line| (line.split('=').next().unwrap_or(line), line));
-    pairs.map(|(name, line)| (name.to_owned(), line.clone())).collect()
+    let secret = container.secrets.iter().filter_map(|used| Some((name_at(&used.file.name)?, format!("{used:?}"))));
+    let plain = container.env.iter().map(|line| (line.split('=').next().unwrap_or(line), line.clone()));
+    secret.chain(plain).map(|(name, text)| (name.to_owned(), text)).collect()
+}
+
+/// Returns the secrets that are not variables.
+fn secret_files(container: &ContainerSpec) -> Vec<&SecretReference> {
+    container.secrets.iter().filter(|used| name_at(&used.file.name).is_none()).collect()
 }
 
 fn image(spec: &ServiceSpec) -> String {
@@ -210,4 +219,28 @@ fn mounts(container: &ContainerSpec) -> Vec<String> {
         source => format!("{source}:{}{}", mount.target, if mount.read_only { ":ro" } else { "" }),
     });
     words.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::SecretId;
+    use skep_model::deploys::stack::variables::SECRET_FOLDER;
+    use skep_model::services::task::FileTarget;
+    use skep_store::Store;
+
+    use super::*;
+
+    #[test]
+    fn a_variable_that_becomes_secret_is_changed_and_not_removed() {
+        let (mut old, mut new) = (ServiceSpec::default(), ServiceSpec::default());
+        old.task.container.env = vec!["PASSWORD=plain".into()];
+        new.task.container.secrets = vec![SecretReference {
+            secret_id: SecretId::derived_from("password"),
+            secret_name: "shop_db-PASSWORD".into(),
+            file: FileTarget { name: format!("{SECRET_FOLDER}PASSWORD"), ..FileTarget::default() },
+        }];
+        let listed = changes(Store::new().read(), &old, &new);
+        let listed = Vec::from_iter(listed.iter().map(|it| (it.field.as_str(), it.old.as_str(), it.new.as_str())));
+        assert_eq!(listed, [("environment.PASSWORD", HIDDEN, HIDDEN)]);
+    }
 }

@@ -61,7 +61,12 @@ impl Record {
     pub(super) fn out_of_hand(&self, view: &View) -> Option<String> {
         let home = self.status.home.node().filter(|_| !self.is_at_hand(view))?;
         let (name, host) = (&self.name, view.node_name(home));
-        Some(if view.is_node_lost(home) {
+        Some(if view.node(home).is_none() {
+            format!(
+                "the node that had the volume {name} was removed; `skep volume history {name}` lists its copies and \
+                 backups, and `skep volume forget {name}` gives it up"
+            )
+        } else if view.is_node_lost(home) {
             format!("{host}, which has the volume {name}, is down")
         } else if report(view, home).is_none() {
             too_old(&host)

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use clap::Args;
 use hyper::StatusCode;
 use serde_json::Value;
-use skep_model::monitoring::overview::{StackDetail, VolumeRow};
+use skep_model::monitoring::overview::{StackDetail, VolumeRow, VolumeState};
 
 use super::lifecycle::{self, StopFlags};
 use crate::api::{Api, refusal};
@@ -53,7 +53,7 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
         }
         detail => detail?,
     };
-    let volumes = if flags.volumes { own_volumes(api, &detail).await? } else { Vec::new() };
+    let (volumes, kept) = if flags.volumes { split_volumes(api, &detail).await? } else { Default::default() };
     if volumes.is_empty() {
         removal::confirm(api, &stacks, flags.force).await?;
     } else if !flags.force {
@@ -74,11 +74,19 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
             DestructiveCommand::Forget.submit(api, &volume, false).await?.join(" ")
         )]);
     }
+    if !kept.is_empty() {
+        consent::explain(&[format!(
+            "These volumes stay, because they are folders, were made outside the stack, or were not mounted: {}. \
+             `skep volume rm VOLUME` removes a volume.",
+            kept.join(", ")
+        )]);
+    }
     Ok(())
 }
 
-/// As under Compose, external volumes and mounted folders stay.
-async fn own_volumes(api: &Api, detail: &StackDetail) -> anyhow::Result<Vec<String>> {
+/// Returns the volumes to give up, and the volumes that stay. As under Compose, external volumes and mounted folders
+/// stay.
+async fn split_volumes(api: &Api, detail: &StackDetail) -> anyhow::Result<(Vec<String>, Vec<String>)> {
     let (session, rows): (Value, Vec<VolumeRow>) =
         tokio::try_join!(api.get("/skep/session"), api.get("/skep/volumes"))?;
     ensure!(session["Role"].as_str().is_none_or(|role| role == "admin"), "--volumes needs the role admin");
@@ -91,6 +99,14 @@ async fn own_volumes(api: &Api, detail: &StackDetail) -> anyhow::Result<Vec<Stri
         rest.starts_with("_files.") || rest.starts_with("_host-") || is_of_project(rest)
     };
     let is_mounted = |name: &str| detail.volumes.iter().any(|volume| volume.name == name && !volume.home.is_empty());
-    let own = rows.into_iter().filter(|row| row.stack == *stack).map(|row| row.name);
-    Ok(own.filter(|name| is_mounted(name) && !is_folder(name)).collect())
+    let (mut given_up, mut kept) = (Vec::new(), Vec::new());
+    for row in rows.into_iter().filter(|row| !row.home.is_empty() && row.state != VolumeState::Forgotten) {
+        let is_own = row.stack == *stack;
+        if is_own && is_mounted(&row.name) && !is_folder(&row.name) {
+            given_up.push(row.name);
+        } else if is_own || is_mounted(&row.name) {
+            kept.push(row.name);
+        }
+    }
+    Ok((given_up, kept))
 }

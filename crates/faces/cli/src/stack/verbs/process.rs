@@ -79,14 +79,17 @@ pub struct ExecFlags {
     privileged: bool,
 }
 
+/// With `takes_other_stacks`, the service may be another stack's, by its full name.
 pub(super) async fn exec(
     api: &Api,
     stack: &str,
+    takes_other_stacks: bool,
     ExecFlags { process, index, privileged }: ExecFlags,
 ) -> anyhow::Result<ExitCode> {
     let (service, streams) = (process.service(), process.streams());
     ensure!(!process.command().is_empty(), "name a command, as in `skep exec {service} sh`");
-    let containers = members::containers(api, stack, service, index).await?;
+    let stack = if takes_other_stacks { members::stack_with(api, stack, service).await } else { stack.to_owned() };
+    let containers = members::containers(api, &stack, service, index).await?;
     let config = ExecCreate {
         cmd: Some(StringOrList(process.command())),
         env: process.variables(),

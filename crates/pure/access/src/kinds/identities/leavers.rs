@@ -60,7 +60,7 @@ pub(crate) fn remove(request: &Request<'_>, name: &str, heir: Option<&str>) -> R
             "{name} could have made these accounts, or set their passwords: {others}. `skep account rm` ends one."
         ));
     }
-    sentences.extend(stopped_branches(view, name, ended));
+    sentences.extend(stopped_branches(view, Some(name), ended));
     let keys = keys_seen_by(view, &account.spec.role);
     if !keys.is_empty() {
         sentences.push(format!("{name} could have seen these keys. Change those that matter:"));
@@ -70,10 +70,10 @@ pub(crate) fn remove(request: &Request<'_>, name: &str, heir: Option<&str>) -> R
 }
 
 /// A branch is deployed in the role of whoever set that up. The remover's role may be higher, so it is not handed over.
-fn stopped_branches(view: &View, account: &str, tokens: &[&str]) -> Vec<String> {
+pub(in crate::kinds) fn stopped_branches(view: &View, account: Option<&str>, tokens: &[&str]) -> Vec<String> {
     let has_ended = |identity: &GitIdentity| match identity {
         GitIdentity::Owner => false,
-        GitIdentity::Account { name, .. } => name == account,
+        GitIdentity::Account { name, .. } => Some(name.as_str()) == account,
         GitIdentity::Token { name, .. } => tokens.contains(&name.as_str()),
     };
     let sources =

@@ -76,7 +76,10 @@ fn describe(view: &View, name: &str, policy: &Protection) -> String {
         (None, _) => "no scheduled backups".to_owned(),
         (Some(schedule), None) => format!("the schedule {schedule}, but no backups until the swarm has a target"),
         (Some(schedule), Some(target)) => {
-            format!("backups {schedule} that keep {}", policy.retention.unwrap_or(target.retention))
+            format!(
+                "backups on the schedule '{schedule}' with the retention {}",
+                policy.retention.unwrap_or(target.retention)
+            )
         }
     };
     let standby = policy.standby.map(|every| format!("a standby every {}", skep_model::time::in_words(every)));

@@ -17,7 +17,7 @@ use skep_model::data::backup::{
 use skep_model::data::volume::{Home, HostVolumes, Volume};
 use skep_model::names::is_volume_name;
 use skep_model::time::in_words;
-use skep_model::{NodeId, Timestamp};
+use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
 
 use self::choose::{Catalog, Choice};
@@ -36,7 +36,7 @@ use crate::kinds::storage::volume_facts::{hostname, is_at_home, is_up};
 use crate::kinds::storage::volumes::{report_of, size};
 use crate::request::Request;
 use crate::selection::{Selection, invalid_name};
-use crate::volume_use::mounts_volume;
+use crate::volume_use::{mounts_volume, sets_of};
 
 pub(crate) fn start(request: &Request<'_>, requested: &VolumeRestoreRequest) -> Result<Admitted> {
     let view = request.view;
@@ -57,7 +57,7 @@ pub(crate) fn start(request: &Request<'_>, requested: &VolumeRestoreRequest) -> 
     let lineage = lineage(view, &renamed.listings, &requested.swarm).map_err(Denied::BadRequest)?;
     let catalog = Catalog::new(&renamed.listings, lineage, request.facts.now);
     ask_for_group_members(view, &catalog, requested)?;
-    let Choice { snapshots, mut notes } = choose(&catalog, requested).map_err(refuse)?;
+    let Choice { snapshots, mut notes } = choose(view, &catalog, requested).map_err(refuse)?;
 
     let plan = Vec::from_iter(snapshots.values().map(|snapshot| snapshot.short_id())).join(",");
     if !requested.plan.is_empty() && requested.plan != plan {
@@ -249,7 +249,11 @@ fn with_former_names<'a>(view: &'a View, names: impl Iterator<Item = &'a str>) -
     names.flat_map(|name| [name].into_iter().chain(former_names(view, name))).map(str::to_owned).collect()
 }
 
-fn choose<'a>(catalog: &Catalog<'a>, requested: &'a VolumeRestoreRequest) -> std::result::Result<Choice<'a>, String> {
+fn choose<'a>(
+    view: &View,
+    catalog: &Catalog<'a>,
+    requested: &'a VolumeRestoreRequest,
+) -> std::result::Result<Choice<'a>, String> {
     match &requested.selection {
         Selection::Volumes(names) => match names.first() {
             Some(name) if requested.new_name.is_empty() && requested.path.is_empty() => {
@@ -258,9 +262,20 @@ fn choose<'a>(catalog: &Catalog<'a>, requested: &'a VolumeRestoreRequest) -> std
             Some(name) => catalog.for_new_name(name, &requested.snapshot),
             None => Err("name a volume".to_owned()),
         },
-        Selection::Stack(stack) => catalog.of_stacks(Some(stack), &requested.snapshot),
-        Selection::All => catalog.of_stacks(None, &requested.snapshot),
+        Selection::Stack(stack) => catalog.of_stacks(Some(stack), &requested.snapshot, &removed_volumes(view, stack)),
+        Selection::All => catalog.of_stacks(None, &requested.snapshot, &BTreeSet::new()),
     }
+}
+
+/// Returns the volumes that a user has removed and that no service mounts. A stack without services has none, because
+/// its restore is meant to bring everything back.
+fn removed_volumes<'a>(view: &'a View, stack: &str) -> BTreeSet<&'a str> {
+    if !view.services().any(|service| service.spec.labels.get(STACK_LABEL).is_some_and(|own| own == stack)) {
+        return BTreeSet::new();
+    }
+    let mounted = BTreeSet::from_iter(view.services().flat_map(|service| sets_of(view, service)).flatten());
+    let forgotten = view.all::<Volume>().filter(|volume| volume.status.home == Home::Forgotten);
+    forgotten.map(|volume| volume.name).filter(|name| !mounted.contains(*name)).collect()
 }
 
 pub(crate) fn consequences(

@@ -162,10 +162,19 @@ pub(crate) fn name_newer(
         let is_of_other = listed.is_some_and(|(slot, _)| state.kind == StateKind::Snapshot(slot.other()));
         is_of_other && state.moment.since(moment) < SAME_BACKUP
     };
+    let volume = view.get::<Volume>(name);
+    let home = volume.as_ref().and_then(|it| it.status.home.node()).map(|node| hostname(view, node));
+    let is_lost = home.is_some() && volume.is_some_and(|it| !is_at_home(view, &it));
+    if !is_lost {
+        // Where the present data has replaced the chosen copy, later snapshots and standbys have the present data,
+        // which the user is leaving.
+        let is_undo =
+            states.iter().any(|it| it.id == id && it.kind == StateKind::Copy && Some(&it.place) == home.as_ref());
+        states.retain(|state| !is_same_backup(state) && (!is_undo || state.kind == StateKind::Copy));
+    }
     states.retain(|state| state.is_within_reach && state.id != id && !state.moment.is_ahead_of(now));
     let newer = states.iter().filter(|state| state.moment > moment).max_by_key(|state| state.moment);
     let Some(newer) = newer else { return Ok(None) };
-    let is_lost = view.get::<Volume>(name).is_some_and(|it| it.status.home.node().is_some() && !is_at_home(view, &it));
     let sentence = newer.sentence(name, now);
     if is_lost && !is_named && !is_same_backup(newer) {
         return Err(format!("{sentence}, and `skep volume undo {name} {id}` the older one"));

@@ -192,6 +192,7 @@ pub(crate) fn forget(request: &Request<'_>, name: &str) -> Result<Admitted> {
     let has_started = |state| matches!(state, TaskState::Starting | TaskState::Running);
     if let Some(task) = tasks.find(|task| has_started(task.status.state) && mounts_volume(view, task, name)) {
         let (slot, service) = (task.slot_name(), &task.service_name);
+        // `skep volume rm` knows this refusal by its words, and waits for the task.
         let reason =
             format!("the task {slot} uses it; stop it first, for example by `docker service scale {service}=0`");
         return Err(cannot("forget", name, &reason));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::data::backup::{BackupHistory, Protection, SWARM_STATE};
+use skep_model::data::volume::Home;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
 use skep_model::schedule::CLOCK_MARGIN;
 use skep_model::schedule::Schedule;
@@ -39,6 +40,10 @@ pub(super) fn follow_policies(scene: &mut Scene<'_>) {
         let lost_at = history.unscheduled_at.or(history.schedule.as_ref().map(|_| now));
         history.unscheduled_at = lost_at.filter(|_| schedule.is_none() && !is_meant);
         follow_schedule(history, schedule, now);
+        // Nobody needs a backup of data that a user has given up.
+        if scene.records.get(name).is_some_and(|volume| volume.status.home == Home::Forgotten) {
+            (history.failure, history.upkeep_failure) = (None, None);
+        }
     }
 }
 

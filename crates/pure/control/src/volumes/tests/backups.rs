@@ -214,6 +214,23 @@ fn a_failed_backup_removes_nothing_and_is_tried_again_when_its_home_is_back() {
 }
 
 #[test]
+fn a_failed_backup_names_a_removed_home_and_is_not_shown_once_the_volume_is_forgotten() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", hourly_on("n1"));
+    world.kill("n1");
+    world.apply(vec![Change::RemoveNode { node_id: node_id("n1") }]);
+    world.pass_to_next_hour();
+    world.pass(10 * MINUTE);
+    let reason = world.history("data").failure.unwrap().reason;
+    assert!(reason.starts_with("the node that had the volume data was removed; `skep volume"), "{reason}");
+    world.command("data", |record| record.status.forget());
+    world.settle();
+    assert!(
+        world.view().all::<BackupHistory>().all(|history| history.name != "data" || history.spec.failure.is_none())
+    );
+}
+
+#[test]
 fn a_short_outage_ends_no_backup_but_a_restarted_daemon_does() {
     let mut world = swarm_with_target(2);
     world.database("db", "data", hourly_on("n1"));

@@ -64,7 +64,8 @@ impl<'a> Catalog<'a> {
     }
 
     /// Chooses a moment for the volumes of `stack`, or for those of each stack. `id` gives the moment instead.
-    pub(super) fn of_stacks(&self, stack: Option<&str>, id: &str) -> Result<Choice<'a>> {
+    /// Without an id, the volumes in `removed` are left out.
+    pub(super) fn of_stacks(&self, stack: Option<&str>, id: &str, removed: &BTreeSet<&str>) -> Result<Choice<'a>> {
         let groups = self.groups(stack)?;
         let names = groups.concat();
         if names.is_empty() {
@@ -73,7 +74,10 @@ impl<'a> Catalog<'a> {
         let mut choice = Choice::default();
         if id.is_empty() {
             for group in &groups {
-                let (used, retired) = self.split_off_retired(group);
+                let (mut used, mut retired) = self.split_off_retired(group);
+                if used.iter().any(|name| !removed.contains(name)) {
+                    retired.extend(used.extract_if(.., |name| removed.contains(*name)));
+                }
                 choice.add(self.newest_whole(&used).or_else(|_| self.each_newest(&used))?)?;
                 if !retired.is_empty() {
                     choice.notes.push(format!("Not restored, since their stack had given them up: {}.", list(retired)));

@@ -280,8 +280,8 @@ fn check_fillable(view: &View, to: &Destination) -> Verdict {
     let is_repeated = to.is_provisional && is_provisional(view, name);
     if !holders.is_empty() && !to.replaces && !is_repeated {
         return Err(format!(
-            "it has data on {}. Choose another name, or add --give-up {name}, which restarts its tasks and sets that data \
-             aside for a day",
+            "it has data on {}, or a running container there may write some. Choose another name, or add --give-up \
+             {name}, which restarts its tasks and sets any data aside for a day",
             list(holders.iter().map(|node| hostname(view, node)))
         ));
     }
