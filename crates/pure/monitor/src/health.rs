@@ -7,7 +7,8 @@ use skep_access::users_of_template;
 use skep_control::census::{Census, Gap, is_rolled_back_job, standing_rollback};
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
-use skep_model::deploys::stack::{Failure, Outcome, Phase, Stack};
+use skep_model::deploys::stack::sealed::SealedCopy;
+use skep_model::deploys::stack::{Failure, Outcome, Phase, Revision, Stack};
 use skep_model::kubernetes::workload::WorkloadRules;
 use skep_model::monitoring::explain::Topic;
 use skep_model::monitoring::overview::{Health, HealthState, ServiceRow, Tone};
@@ -49,7 +50,7 @@ impl Deploy {
             is_removed: stack.spec.is_removed,
             steps: steps.into_iter().map(|service| (service.name, service.step)).collect(),
             failed: standing_failure(stack)
-                .map(|failure| (failure.service.clone(), of_revision(stack, stack.spec.wanted))),
+                .map(|failure| (failure.service.clone(), of_revision(view, stack, stack.spec.wanted))),
         }
     }
 
@@ -93,24 +94,33 @@ pub(crate) fn standing_failure<'a>(stack: &Stored<'a, Stack>) -> Option<&'a Fail
 }
 
 /// Returns the state of a revision that was wanted at some time, with the reason of its failure.
-pub(crate) fn of_revision(stack: &Stored<'_, Stack>, number: u64) -> Health {
-    let (state, tone, predicate) = fate(stack, number);
+pub(crate) fn of_revision(view: &View, stack: &Stored<'_, Stack>, number: u64) -> Health {
+    let (state, tone, predicate) = fate(view, stack, number);
     let reason = failure_of(stack, number).map(|failure| format!(": {}", failure.reason)).unwrap_or_default();
     health(state, tone, stopped(&format!("Revision {number} {predicate}{reason}")))
 }
 
 /// Returns the same state for the watcher of a deploy, who gets the failure in a report of its own.
-pub(crate) fn of_watched_revision(stack: &Stored<'_, Stack>, number: u64) -> Health {
-    let (state, tone, predicate) = fate(stack, number);
+pub(crate) fn of_watched_revision(view: &View, stack: &Stored<'_, Stack>, number: u64) -> Health {
+    let (state, tone, predicate) = fate(view, stack, number);
     health(state, tone, format!("Revision {number} of {} {predicate}.", stack.name))
 }
 
+/// Whether a revision has failed on a sealed copy, so that it never reached the stack's services.
+pub(crate) fn has_failed_try(view: &View, stack: &str, number: u64) -> bool {
+    let copy = view.get::<SealedCopy>(&Revision::key(stack, number));
+    copy.and_then(|copy| copy.status.end()).is_some_and(|end| end.failure.is_some())
+}
+
 /// Returns a revision's state, its tone, and the rest of a sentence about it.
-fn fate(stack: &Stored<'_, Stack>, number: u64) -> (HealthState, Tone, &'static str) {
+fn fate(view: &View, stack: &Stored<'_, Stack>, number: u64) -> (HealthState, Tone, &'static str) {
     let rollout = stack.status.rollout.as_ref();
     let phase = rollout.filter(|rollout| rollout.revision == number).map(|rollout| &rollout.phase);
     match (stack.status.ended.get(&number).map(|ended| &ended.outcome), phase) {
         (Some(Outcome::Deployed), _) => (HealthState::Deployed, Tone::Good, "was deployed"),
+        (Some(Outcome::TakenBack { .. }), _) if has_failed_try(view, stack.name, number) => {
+            (HealthState::RolledBack, Tone::Warning, "did not pass its try, and was not deployed")
+        }
         (Some(Outcome::TakenBack { .. }), _) => (HealthState::RolledBack, Tone::Warning, "failed and was rolled back"),
         (Some(Outcome::NotRestored { .. }), _) => {
             (HealthState::Failed, Tone::Bad, "failed, and the stack is not as before")

@@ -36,6 +36,8 @@ pub fn status(view: &View, now: Timestamp) -> BackupStatus {
         stack: found.stack,
         ..unsaved(&found.name, found.kind, found.advice)
     }));
+    // A sealed copy's data is thrown away within minutes, so nothing of it can be lost.
+    data.retain(|row| view.sealed_copy_of(&row.stack).is_none());
     data.sort_by_cached_key(|row| (LEVELS.iter().position(|level| *level == row.protection), row.name.clone()));
 
     let mut notes = Vec::from_iter(view.is_rehearsal().then(|| REHEARSAL.to_owned()));

@@ -19,6 +19,11 @@ pub(crate) fn of_revision<'a>(view: &'a View, stack: &str, number: u64) -> Optio
     view.get(&Revision::key(stack, number))
 }
 
+/// Whether the stack is a sealed copy, or was the last one of a try or a check.
+pub(crate) fn is_copy(view: &View, stack: &str) -> bool {
+    view.sealed_copy_of(stack).is_some() || view.all::<SealedCopy>().any(|copy| copy.status.stack == stack)
+}
+
 /// Returns a sentence about what the copy is doing.
 pub(crate) fn progress(view: &View, copy: &Stored<'_, SealedCopy>) -> String {
     let name = &copy.status.stack;
@@ -26,14 +31,16 @@ pub(crate) fn progress(view: &View, copy: &Stored<'_, SealedCopy>) -> String {
     let has_data = rollout.is_some_and(|it| !matches!(it.phase, Phase::Fetching | Phase::Restoring(_)))
         || view.services_of(name).next().is_some();
     match &copy.status.stage {
-        CopyStage::Waiting => "The sealed copy waits for its turn.".to_owned(),
+        CopyStage::Waiting if view.sealed_copies().next().is_some() => "Waiting for another copy to end.".to_owned(),
+        CopyStage::Waiting => "A sealed copy is being made.".to_owned(),
         CopyStage::BackingUp(_) => "Backing up the present data for a sealed copy.".to_owned(),
         CopyStage::Measuring | CopyStage::Measured(_) => "Looking for room for a sealed copy.".to_owned(),
         CopyStage::Starting | CopyStage::Releasing if !has_data => format!("Preparing the sealed copy {name}."),
         CopyStage::Starting => "Starting the services on the copy, as they run in production.".to_owned(),
         CopyStage::Releasing => "Trying the release on the copy.".to_owned(),
         CopyStage::RunningCommand => "Running the command on the copy.".to_owned(),
-        CopyStage::Ended(_) => "Removing the copy.".to_owned(),
+        CopyStage::Ended(end) if end.failure.is_some() => "The try has failed.".to_owned(),
+        CopyStage::Ended(_) => "The release has come up on the copy.".to_owned(),
     }
 }
 
@@ -113,19 +120,20 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
 pub(crate) fn failed_checks(view: &View) -> Problems {
     let deployed = view.all::<BackupCheck>().filter(|check| view.services_of(check.name).next().is_some());
     let failed = deployed.filter_map(|check| {
-        let text =
-            format!("Stack {} did not start from its backup: {:.400}", check.name, check.status.failure.as_ref()?);
+        let text = format!("The backup check of stack {} failed: {:.400}", check.name, check.status.failure.as_ref()?);
         Some((format!("backup-check/{}", check.name), stopped(&text)))
     });
     failed.collect()
 }
 
-/// Returns the timeline's sentence for a copy that has just ended, unless its deploy has an entry that says the same.
+/// Returns the timeline's sentence for a copy that has ended.
 pub(crate) fn result(copy: &Stored<'_, SealedCopy>) -> Option<(Tone, String)> {
     let (stack, end) = (&copy.spec.production, copy.status.end()?);
     let took = in_words(end.at.since(copy.status.began_at).max(Duration::from_secs(1)));
     match (&copy.spec.purpose, &end.failure) {
-        (CopyPurpose::Release(_), Some(_)) => None,
+        (CopyPurpose::Release(number), Some(failure)) => {
+            Some((Tone::Warning, format!("Revision {number} of {stack} did not pass its try: {}", failure.reason)))
+        }
         (CopyPurpose::Release(number), None) => {
             Some((Tone::Good, format!("Revision {number} of {stack} came up on a sealed copy in {took}")))
         }
@@ -133,7 +141,7 @@ pub(crate) fn result(copy: &Stored<'_, SealedCopy>) -> Option<(Tone, String)> {
             Some((Tone::Good, format!("Stack {stack} started from its backup in {took}")))
         }
         (CopyPurpose::BackupCheck(_), Some(failure)) => {
-            Some((Tone::Bad, format!("Stack {stack} did not start from its backup: {}", failure.reason)))
+            Some((Tone::Bad, format!("The backup check of stack {stack} failed: {}", failure.reason)))
         }
     }
 }

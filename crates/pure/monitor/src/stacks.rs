@@ -135,7 +135,9 @@ fn row(view: &View, name: &str, members: &[&Member<'_>]) -> StackRow {
         author: newest.map(|revision| revision.spec.author.clone()).unwrap_or_default(),
         deploying: stack.as_ref().is_some_and(|stack| stack.spec.is_busy(stack.status)),
         edited: stack.as_ref().is_some_and(|stack| stack.spec.is_edited),
-        deploy_failure: failed.map(|stack| health::of_revision(stack, stack.spec.wanted).summary).unwrap_or_default(),
+        deploy_failure: failed
+            .map(|stack| health::of_revision(view, stack, stack.spec.wanted).summary)
+            .unwrap_or_default(),
         git,
         preview_of: view
             .get::<Preview>(name)
@@ -186,7 +188,7 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
             return health(HealthState::Removing, Tone::Busy, "It is being removed.");
         }
         Some(stack) if stack.spec.is_busy(stack.status) => {
-            let deploy = health::of_revision(stack, stack.spec.wanted);
+            let deploy = health::of_revision(view, stack, stack.spec.wanted);
             let Some((_, row)) = members.iter().find(|(_, row)| row.health.state == HealthState::Down) else {
                 return deploy;
             };
@@ -195,7 +197,7 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
                 ..row.health.clone()
             };
         }
-        Some(stack) => health::standing_failure(stack).map(|_| health::of_revision(stack, stack.spec.wanted)),
+        Some(stack) => health::standing_failure(stack).map(|_| health::of_revision(view, stack, stack.spec.wanted)),
         None => None,
     };
     let branch =

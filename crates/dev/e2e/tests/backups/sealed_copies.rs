@@ -68,8 +68,8 @@ fn a_backup_that_restores_but_does_not_start_raises_an_alert_until_one_does() {
 
     shop.inside("db", "echo damaged >>/data/rows");
     shop.exits(0, "skep backup now");
-    has(&shop.exits(1, "skep backup check"), &["shop_db failed", "| damaged", "did not start from its backup"]);
-    swarm.soon("skep alert ls", "Stack shop did not start from its backup");
+    has(&shop.exits(1, "skep backup check"), &["shop_db failed", "| damaged", "check of shop has failed"]);
+    swarm.soon("skep alert ls", "The backup check of stack shop failed");
 
     shop.inside("db", "sed -i s/damaged/monday/ /data/rows");
     shop.exits(0, "skep backup now");
@@ -98,7 +98,7 @@ fn no_packet_leaves_a_sealed_copy() {
         for host in "$@"; do echo leaked | nc -w 1 "$host" 7777 & done; wait
         own=$(for name in db tasks.db web tasks.web; do nslookup -type=a "$name." | awk '/^Address: / { print $2 }'; done)
         for host in "$@" $(seq 1 12 | sed "s/^/${db%.*}./" | grep -vxF "$own"); do
-            for port in 80 443 2377; do nc -z -w 1 "$host" $port && echo "reached $host:$port" & done
+            for port in 80 443 2377; do nc -w 1 "$host" $port </dev/null >/dev/null && echo "reached $host:$port" & done
         done >/reached; wait; cat /reached; test ! -s /reached"#,
     );
     let captures = [1, 2].map(|node| Capture::of(&swarm.lab, node, "any", "port 7777 or udp port 53"));

@@ -145,7 +145,7 @@ fn the_cure_of_a_broken_production_passes_its_try() {
 fn no_copy_starts_without_room() {
     let mut swarm = deployed(&shop(1, json!({})));
     swarm.used_memory = 58 << 30;
-    assert_stopped_by_try(&swarm.deploy(&shop(2, json!({})).to_string()), "no node has room for web");
+    assert_stopped_by_try(&swarm.deploy(&shop(2, json!({})).to_string()), "of memory for web");
     assert!(swarm.view().sealed_copies().next().is_none());
 }
 

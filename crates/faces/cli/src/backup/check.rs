@@ -53,7 +53,7 @@ impl CheckArgs {
         to_stderr(&Vec::from_iter(row.notes.iter().map(|note| Line::text(note))));
         if let Some(failure) = &row.failure {
             to_stderr(&words::failure(failure));
-            bail!("{stack} did not start from its backup");
+            bail!("the backup check of {stack} has failed");
         }
         anyhow::ensure!(!row.passed_at.is_empty(), "the check of {stack} was cancelled");
         let result = format!("{stack} started from its backup in {} s.", row.took_seconds);

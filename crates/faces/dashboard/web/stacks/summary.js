@@ -131,7 +131,7 @@ function Data({ stack, detail }) {
   const note = noTarget || (worst.Note && prose(worst.Note));
   const lastBackup = oldest && ["Last backup ", when(oldest)];
   const check = data.Checks?.find((row) => row.Stack === stack.Name);
-  if (check?.Failure) return card("Data", "bad", "Did not start from its backup", prose(check.Summary), lastBackup);
+  if (check?.Failure) return card("Data", "bad", "Backup check failed", prose(check.Summary), lastBackup);
   const started = check?.PassedAt && ["Started from its backup ", when(check.PassedAt)];
   const notChecked = unlisted && ["Not checked: ", unlisted];
   return card("Data", tone, answer, firstNames(names), lastBackup, started, note, notChecked);

@@ -32,7 +32,7 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
             Origin::Found => {
                 health(HealthState::Found, Tone::Idle, "It records services that were made or changed by hand.")
             }
-            _ => of_revision(&stack, kept.number),
+            _ => of_revision(view, &stack, kept.number),
         };
         rows.push(RevisionRow {
             number: kept.number,

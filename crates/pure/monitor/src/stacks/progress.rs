@@ -25,7 +25,7 @@ use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
 use super::{depths, revision, service_named};
-use crate::health::{failure_of, health, of_watched_revision, stopped};
+use crate::health::{failure_of, has_failed_try, health, of_watched_revision, stopped};
 use crate::rows::hostname;
 use crate::sealed_copies;
 use crate::services::{last_failure, service_row};
@@ -47,11 +47,11 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
             health(HealthState::Interrupted, Tone::Warning, format!("Revision {number} of {name} was removed."));
         return ended(number, Vec::new(), DeployEnd { outcome, exit_code: UNKNOWN, notes: Vec::new() });
     };
-    let mut state = of_watched_revision(&stack, number);
+    let mut state = of_watched_revision(view, &stack, number);
     let rollout = stack.status.rollout.as_ref().filter(|rollout| rollout.revision == number);
     let copy = sealed_copies::of_revision(view, name, number);
-    let has_failed_on_copy = copy.as_ref().and_then(|copy| copy.status.end()).is_some_and(|end| end.failure.is_some());
-    if has_failed_on_copy && matches!(state.state, HealthState::RolledBack | HealthState::RollingBack) {
+    let has_failed_on_copy = has_failed_try(view, name, number);
+    if has_failed_on_copy && state.state == HealthState::RolledBack {
         state.summary = format!("Revision {number} of {name} did not pass its try. Production was not touched.");
     }
     let outcome = match stack.status.ended.get(&number) {
@@ -62,6 +62,9 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
                 None => DeployPhase::Waiting,
                 Some(Phase::Fetching) => DeployPhase::Fetching,
                 Some(Phase::Trying) => return of_try(view, number, copy.as_ref(), now),
+                Some(Phase::TakingBack { .. }) if has_failed_on_copy => {
+                    return of_try(view, number, copy.as_ref(), now);
+                }
                 Some(Phase::BackingUp(_)) if matches!(kept.spec.data_step, DataStep::Convert(_)) => {
                     DeployPhase::Dumping
                 }
@@ -75,10 +78,7 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
                 Some(Phase::TakingBack { .. }) => DeployPhase::TakingBack,
             };
             let failed = failure_of(&stack, number).map(|failure| &failure.service);
-            let steps = rollout
-                .into_iter()
-                .filter(|_| !has_failed_on_copy)
-                .flat_map(|_| skep_control::stacks::progress(view, name, now));
+            let steps = rollout.into_iter().flat_map(|_| skep_control::stacks::progress(view, name, now));
             let services = steps.map(|service| {
                 let begun = rollout.and_then(|rollout| rollout.begun.get(&service.name));
                 let age = begun.map_or(Duration::ZERO, |begun| now.since(*begun));

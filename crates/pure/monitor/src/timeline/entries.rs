@@ -18,7 +18,7 @@ use skep_model::text::plain;
 use skep_model::{Labels, Timestamp};
 use skep_store::{Event, Object, View};
 
-use crate::health::stopped;
+use crate::health::{has_failed_try, stopped};
 use crate::rows::hostname;
 use crate::{sealed_copies, sentences};
 
@@ -80,7 +80,14 @@ pub fn of_docker_event(
     let is_detail = view.sealed_copy_of(&stack).is_some()
         || (!["", "updating"].contains(&attribute("updatestate.new")) && is_deploying(&stack));
     match (kind, change.map(|change| &change.object)) {
-        ("stack", _) if view.sealed_copy_of(name).is_some() => None,
+        ("stack", _) if sealed_copies::is_copy(view, name) => None,
+        // The end of the try has an entry, and nothing is rolled back.
+        ("stack", _)
+            if ["rolling_back", "rolled_back"].contains(&attribute("state"))
+                && attribute("revision").parse().is_ok_and(|number| has_failed_try(view, name, number)) =>
+        {
+            None
+        }
         ("stack", _) => {
             let revision = attribute("revision").parse().ok().and_then(|number| view.revision(name, number));
             let origin = revision

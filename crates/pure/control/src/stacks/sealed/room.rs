@@ -124,25 +124,27 @@ pub(super) fn place(
         let memory_by_service = group.memory(production, free);
         let memory = memory_by_service.values().copied().fold(0, u64::saturating_add);
         let disk = group.volumes.iter().filter_map(|name| volumes.get(name)).map(size_of).fold(0, u64::saturating_add);
-        let has_room = |id: &NodeId| {
+        let has_memory = |id: &NodeId| {
             let total = view.node(id).map_or(0, |node| node.description.memory_bytes.unsigned_abs());
-            left.get(id).is_some_and(|room| {
-                room.free_memory >= memory.saturating_add(total / SPARE_MEMORY_DIVISOR)
-                    && !Space::new(room.disk_size, room.free_disk).falls_below(Mark::Pressure, disk)
-            })
+            left[id].free_memory >= memory.saturating_add(total / SPARE_MEMORY_DIVISOR)
         };
-        let allowed = destinations.ranked(&Vec::from_iter(group.services.iter().map(|service| (service, Some(1)))));
+        let has_disk =
+            |id: &NodeId| !Space::new(left[id].disk_size, left[id].free_disk).falls_below(Mark::Pressure, disk);
         let names = Vec::from_iter(memory_by_service.into_keys()).join(", ");
-        if allowed.is_empty() {
-            return Err(format!("no ready, active node meets the constraints of {names}"));
+        let mut fitting = destinations.ranked(&Vec::from_iter(group.services.iter().map(|service| (service, Some(1)))));
+        fitting.retain(|id| left.contains_key(id));
+        if fitting.is_empty() {
+            return Err(format!("no active node that answers meets the constraints of {names}"));
         }
-        let Some(node) = allowed.into_iter().filter(has_room).max_by_key(|id| left[id].free_memory) else {
+        fitting.retain(has_memory);
+        if fitting.is_empty() {
+            let needed = format_bytes(memory);
+            return Err(format!("no node has {needed} of memory for {names}, beside the tenth that it keeps free"));
+        }
+        let Some(node) = fitting.into_iter().filter(has_disk).max_by_key(|id| left[id].free_memory) else {
             return Err(format!(
-                "no node has room for {names}, which would take {} of memory and {} of disk space. A node keeps a \
-                 tenth of its memory and {}% of its disk free for production",
-                format_bytes(memory),
-                format_bytes(disk),
-                Mark::Pressure as u8
+                "no node has {} of disk space for {names}, beside what it keeps free: see `skep node df`",
+                format_bytes(disk)
             ));
         };
         left.entry(node.clone()).and_modify(|room| {
