@@ -68,7 +68,7 @@ interface FailureReport extends Record<"Service" | "Reason" | "Task" | "LinesErr
 interface StackPlan {
   Revision: number;
   Basis: string;
-  Data: Record<"Changes" | "Notes", string[]>;
+  Data: { Changes: string[]; Notes: string[]; IsTried?: boolean };
   Services: ServicePlan[];
   Others: string[];
   Warnings: string[];
