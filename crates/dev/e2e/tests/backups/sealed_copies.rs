@@ -34,7 +34,10 @@ const EMPTY_CAPTURE_BYTES: u64 = 24;
 
 fn assert_no_copy_is_left(swarm: &Swarm) {
     let all = "docker service ls; docker network ls; for host in $HOST1 $HOST2; do docker -H $host volume ls; done";
-    swarm.soon(&format!("{{ {all}; skep volume ls; }} | grep -c -e --try- | sed s/^/count=/"), "count=0");
+    swarm.soon(
+        &format!("{{ {all}; skep volume ls; find target -maxdepth 3; }} | grep -c -e --try- | sed s/^/count=/"),
+        "count=0",
+    );
 }
 
 #[test]

@@ -62,6 +62,10 @@ fn main_writer<'a>(uses: &'a Uses, name: &'a str) -> Option<(&'a Service, Policy
 pub(super) fn protection(view: &View, uses: &Uses, name: &str) -> Option<Protection> {
     let of_snapshot = || {
         let labels = &view.get::<Volume>(name).filter(|_| view.has_full_backups())?.spec.labels;
+        // A preview's volume is filled before the services exist whose labels leave it out of backups.
+        if labels.get(STACK_LABEL).is_some_and(|stack| view.as_preview(stack).is_some()) {
+            return Some(Protection { off: Some(Off::UntilUsed), ..Protection::default() });
+        }
         Some(Protection::from_labels(labels)).filter(|policy| *policy != Protection::default())
     };
     let stored = view.protection(name).cloned().or_else(of_snapshot);
