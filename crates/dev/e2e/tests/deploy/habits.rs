@@ -34,7 +34,9 @@ fn short_commands_do_the_job_and_docker_gets_the_others_of_its_groups() {
     shop.exits(0, "echo a | skep secret set key -; skep service update -d --secret-add key shop_web");
     let refusal = shop.exits(1, "skep secret rm key");
     assert!(refusal.starts_with("skep: secret ") && refusal.contains("is in use by"), "{refusal}");
-    shop.exits(0, "echo b | skep secret set spare -; skep secret rm spare");
+    has(&shop.exits(0, "echo b | skep secret set shop_spare"), &["The secret shop_spare was created"]);
+    has(&shop.exits(0, "echo c | skep secret set spare"), &["The secret shop_spare has a new value"]);
+    shop.exits(0, "skep secret rm spare");
     assert_eq!(shop.sh("skep secret ls --quiet").ok(), "key");
 
     shop.exits(0, "skep settings set proxy.accesslog=true");
