@@ -5,12 +5,13 @@ use skep_e2e::shell::Shell;
 
 use crate::operations::setup::{CREATE, Inbox};
 
-const LOOPS: [&str; 15] = [
+const LOOPS: [&str; 16] = [
     "alerts",
     "certificates",
     "commit-statuses",
     "decisions",
     "dispatcher",
+    "free-room",
     "git",
     "heartbeat",
     "image-updates",
