@@ -12,7 +12,7 @@ const COMPOSE: &str = "
 services:
   web:
     build: {context: ., args: [SKEP_COMMIT]}
-    command: httpd -f -p 8080 -h /site
+    command: /site/busybox httpd -f -p 8080 -h /site
     stop_grace_period: 0s
     labels: {skep.http: 'http://shop.test', skep.http.port: 8080}
   db:
@@ -21,7 +21,14 @@ services:
     stop_grace_period: 0s
     volumes: ['./theme/logo:/logo:ro']
 ";
-const DOCKERFILE: &str = "FROM busybox\nCOPY . /site\nARG SKEP_COMMIT\nRUN echo $SKEP_COMMIT >/site/commit\n";
+/// It has no base image, because a preview's build would take that from a registry.
+const DOCKERFILE: &str = r#"
+FROM scratch
+COPY . /site
+SHELL ["/site/busybox", "sh", "-c"]
+ARG SKEP_COMMIT
+RUN echo $SKEP_COMMIT >/site/commit
+"#;
 
 /// The private repository `shop`, which has the private submodule `theme`. Each has a file in Git LFS.
 struct Shop<'a> {
@@ -34,6 +41,7 @@ impl<'a> Shop<'a> {
         let gitea = Gitea::start(shell);
         let (project, theme) = (Project::new(shell, "shop", COMPOSE), Project { shell, name: "theme" });
         project.write("Dockerfile", DOCKERFILE);
+        project.exits(0, "cp /bin/busybox .");
         theme.write("style.css", "blue");
         for (repository, file) in [(&theme, "logo"), (&project, "video")] {
             let content = format!("the real {file}");
