@@ -64,7 +64,7 @@ fn a_migration_that_fails_only_on_productions_rows_is_stopped_by_the_try() {
 fn a_backup_that_restores_but_does_not_start_raises_an_alert_until_one_does() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 1)) else { return };
     swarm.set_target("$PWD/target");
-    swarm.sh("skep settings set alerts.delay=0s").ok();
+    swarm.sh("skep settings set alerts.delay=1s").ok();
     let shop = Project::new(&swarm, "shop", SHOP);
     shop.deploy(0);
     has(&shop.exits(1, "skep backup check"), &["shop_data has no backup"]);
