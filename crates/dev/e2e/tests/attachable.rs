@@ -129,6 +129,12 @@ fn running_containers_are_connected_to_an_overlay_and_disconnected() {
     assert!(!leads_out());
     lab.docker(1, "network connect shared client").ok();
     assert!(leads_out());
+    // The same holds for a task.
+    let on_first = "--constraint node.role==manager --network inner";
+    lab.docker(1, &format!("service create --detach --name shut-in {on_first} busybox sleep 1d")).ok();
+    lab.await_running("shut-in", 1);
+    let task = lab.docker(1, "ps --quiet --filter name=shut-in").ok();
+    assert!(!lab.docker(1, &format!("exec {task} ip route")).ok().contains("default"));
 }
 
 #[test]

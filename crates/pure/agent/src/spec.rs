@@ -351,7 +351,8 @@ fn publish(task: &Task, config: &mut ContainerConfig, host: &mut HostConfig) {
 }
 
 /// A task without networks of its own is on the host's `bridge`, like a container of `docker run`. A task that is only
-/// on overlays also gets the gateway bridge. Through it the task reaches the outside and publishes host ports.
+/// on overlays also gets the gateway bridge. Through it the task reaches the outside and publishes host ports. A task
+/// does not get that bridge if all its networks are internal and it publishes no port.
 fn endpoints(
     task: &Task,
     networks: &BTreeMap<NetworkId, NetworkSpec>,
@@ -397,7 +398,9 @@ fn endpoints(
     let name = networks.iter().find(|(id, _)| id.as_str() == first).map(|(_, spec)| spec.name.clone());
     host.network_mode = name.unwrap_or(first);
     let way_out = if named(BRIDGE) { BRIDGE } else { GWBRIDGE_NETWORK_NAME };
-    if named(BRIDGE) || !leads_out {
+    let is_internal = |id: &NetworkId| networks.get(id).is_some_and(|spec| spec.internal);
+    let is_shut_in = task.ports.is_empty() && task.networks.iter().all(|overlay| is_internal(&overlay.network_id));
+    if named(BRIDGE) || !(leads_out || is_shut_in) {
         out.push(EndpointRequest { network: way_out.into(), ..EndpointRequest::default() });
     }
     Ok(out)

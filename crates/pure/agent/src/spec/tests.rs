@@ -89,6 +89,26 @@ fn a_task_on_overlays_has_their_addresses_and_outside_access() {
 }
 
 #[test]
+fn a_task_that_is_only_on_internal_networks_has_no_way_out_unless_it_publishes_a_port() {
+    let spec = |internal| NetworkSpec { driver: "overlay".into(), internal, ..NetworkSpec::default() };
+    let networks = [("inner".parse().unwrap(), spec(true)), ("open".parse().unwrap(), spec(false))].into();
+    let leads_out = |overlays: &[&str], ports: Vec<PortConfig>| {
+        let attachment = |id: &&str| NetworkAttachment {
+            network_id: id.parse().unwrap(),
+            address: "10.0.1.5/24".parse().unwrap(),
+            aliases: Vec::new(),
+        };
+        let task = Task { networks: overlays.iter().map(attachment).collect(), ports, ..task() };
+        let plan = container(&task, &node(), &BTreeMap::new(), &BTreeMap::new(), &networks).unwrap();
+        plan.endpoints.iter().any(|endpoint| endpoint.network == GWBRIDGE_NETWORK_NAME)
+    };
+    let host_port = PortConfig { target_port: 90, mode: PublishMode::Host, ..PortConfig::default() };
+    assert!(!leads_out(&["inner"], Vec::new()));
+    assert!(leads_out(&["inner", "open"], Vec::new()));
+    assert!(leads_out(&["inner"], vec![host_port]));
+}
+
+#[test]
 fn node_local_networks_follow_their_spec_and_have_outside_access() {
     let with = |targets: &[&str], overlay: bool| {
         let mut task = task();
