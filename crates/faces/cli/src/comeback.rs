@@ -92,14 +92,39 @@ impl Comeback {
     }
 }
 
-/// Waits for the services with these ids. A manager of an older release cannot tell, and a service may be removed.
+/// Waits until the services with these ids are back, and have lasted for a few seconds.
 pub(crate) async fn await_services(api: &Api, ids: Vec<String>, is_quiet: bool) -> anyhow::Result<()> {
+    await_each(api, ids, is_quiet, Comeback::has_lasted).await
+}
+
+/// Waits until services are back that restart unchanged, with the same data.
+pub(crate) async fn await_return(api: &Api, ids: Vec<String>, is_quiet: bool) -> anyhow::Result<()> {
+    await_each(api, ids, is_quiet, |comeback| comeback.back_since.is_some()).await
+}
+
+/// Returns those of the services that are well now.
+pub(crate) async fn well_ones(api: &Api, ids: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut well = Vec::new();
+    for id in ids {
+        if state_of(api, &id).await.is_ok_and(|row| is_back(&row)) {
+            well.push(id);
+        }
+    }
+    well
+}
+
+async fn state_of(api: &Api, id: &str) -> anyhow::Result<ServiceRow> {
+    api.get(&format!("/skep/services/{}/state", escaped(id))).await
+}
+
+/// A manager of an older release cannot tell, and a service may be removed.
+async fn await_each(api: &Api, ids: Vec<String>, is_quiet: bool, is_done: fn(&Comeback) -> bool) -> anyhow::Result<()> {
     let mut pending = BTreeMap::from_iter(ids.into_iter().map(|id| (id, Comeback::new(is_quiet))));
     let mut answered_at = Instant::now();
     while !pending.is_empty() {
         tokio::time::sleep(POLL_PERIOD).await;
         for (id, mut comeback) in std::mem::take(&mut pending) {
-            match api.get::<ServiceRow>(&format!("/skep/services/{}/state", escaped(&id))).await {
+            match state_of(api, &id).await {
                 Err(error)
                     if lacks_route(&error) || crate::api::refusal(&error) == Some(hyper::StatusCode::NOT_FOUND) =>
                 {
@@ -115,7 +140,7 @@ pub(crate) async fn await_services(api: &Api, ids: Vec<String>, is_quiet: bool) 
                     comeback.follow(api, &row.name, &row, is_back(&row)).await?;
                 }
             }
-            pending.extend((!comeback.has_lasted()).then_some((id, comeback)));
+            pending.extend((!is_done(&comeback)).then_some((id, comeback)));
         }
     }
     Ok(())

@@ -25,10 +25,10 @@ use skep_model::text::plain;
 
 use self::backups::{BackupArgs, RestoreArgs, SnapshotsArgs};
 use crate::api::{Api, PATIENCE, decode, escaped};
-use crate::complete;
 use crate::consent::{self, Consent};
 use crate::format::{Format, List};
 use crate::names::{self, Kind};
+use crate::{comeback, complete};
 
 const VOLUMES: &str = "/skep/volumes";
 
@@ -239,12 +239,18 @@ pub(crate) async fn run(api: &Api, mut command: VolumeCommand) -> anyhow::Result
             format.report(&volume, || writeln!(io::stdout(), "{}", words::details(&volume).join("\n")))
         }
         VolumeCommand::Move { volume, node, detach, quiet } => {
+            let users = api.get::<VolumeRow>(&path(&volume)).await.map(|row| row.users).unwrap_or_default();
+            let well = comeback::well_ones(api, users.into_iter().map(|user| user.service_id)).await;
             let target = request_move(api, &volume, node).await?;
             if detach {
                 println!("{volume}");
                 return Ok(());
             }
             println!("{}", moves::follow(api, path(&volume), &target, quiet).await?);
+            // The result is known, so a service that stays away is no failure of the move.
+            if let Err(error) = comeback::await_return(api, well, quiet).await {
+                crate::stack::warn(&[format!("a service has not come back: {error:#}")]);
+            }
             Ok(())
         }
         VolumeCommand::Backup(arguments) => backups::back_up(api, arguments).await,
