@@ -16,6 +16,8 @@ pub(crate) fn rewrite(arguments: &mut Vec<OsString>) {
     let is_name = |word: &str| !word.is_empty() && !word.starts_with('-');
     let (replaced, meant) = match (word(1), word(2)) {
         (verb @ ("ls" | "plan" | "history"), _) => (1, vec!["stack", verb]),
+        ("stats", "") => (1, vec!["top"]),
+        ("df", _) => (1, vec!["node", "df"]),
         ("service", "scale") => (2, vec!["scale"]),
         ("stack", verb @ ("stop" | "start" | "restart" | "pull" | "down")) if is_name(word(3)) => {
             (2, vec![verb, "--stack"])
@@ -58,6 +60,8 @@ mod tests {
             ("compose -f prod.yaml up -d", "up --file prod.yaml -d"),
             ("compose logs -f web", "logs -f web"),
             ("ls", "stack ls"),
+            ("stats", "top"),
+            ("df node2", "node df node2"),
             ("-p shop plan", "stack plan -p shop"),
             ("stack stop shop web", "stop --stack shop web"),
             ("stack restart -p shop", "restart -p shop"),

@@ -54,9 +54,10 @@ pub(crate) fn hint(arguments: &[OsString]) -> Option<String> {
         return Some(format!("run `skep {0}` in the project's folder, or `skep {0} -p STACK`", verb.display()));
     }
     if first == "stats" {
-        return Some(
-            "`skep top` shows what the tasks of all nodes use, and `skep status` what the nodes use".to_owned(),
-        );
+        return Some("`skep top` shows what the services use, and `skep top | cat` prints that once".to_owned());
+    }
+    if first == "prune" {
+        return Some("`skep node df` shows what takes disk space, and how it is freed".to_owned());
     }
     let command = match in_group(arguments) {
         Some((group, verb)) => format!("{group} {verb}"),

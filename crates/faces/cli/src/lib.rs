@@ -174,6 +174,8 @@ pub enum Command {
   skep explain shop_web    outside the project's folder")]
     Explain(WithDaemon<explain::Explain>),
     /// Watch and steer the swarm in the terminal; press ? for the keys
+    ///
+    /// Without a terminal, it prints the services once, with their use of CPU and memory.
     Top(Daemon),
     /// Print the dashboard's URL, or why it is off
     Dashboard(Daemon),

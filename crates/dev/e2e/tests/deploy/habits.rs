@@ -23,6 +23,7 @@ fn short_commands_do_the_job_and_docker_gets_the_others_of_its_groups() {
     has(&shop.exits(0, "skep explain --exit-code"), &["Nothing is wrong in what was checked", "shop_web"]);
     shell.says("skep explain shop", "Nothing is wrong in what was checked of");
 
+    has(&shop.exits(0, "skep stats"), &["CPU", "shop_web"]);
     shop.exits(0, "skep service scale web=2");
     assert_eq!(shop.tasks("web").len(), 2);
     shop.exits(0, "skep compose restart web");

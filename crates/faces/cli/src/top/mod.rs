@@ -64,7 +64,6 @@ impl Drop for Terminal {
 
 /// Blocks its thread; the requests run on the runtime's worker.
 pub(crate) async fn run(daemon: &Daemon) -> anyhow::Result<()> {
-    anyhow::ensure!(io::stdin().is_terminal() && io::stdout().is_terminal(), "skep top needs a terminal");
     let mut api = Api::of(daemon)?;
     let (sender, mut news) = mpsc::channel(QUEUE);
     // Over SSH all requests share the first connection, and only that one may write to the terminal.
@@ -72,8 +71,13 @@ pub(crate) async fn run(daemon: &Daemon) -> anyhow::Result<()> {
     api.client.ssh_options.extend(["BatchMode=yes".into(), "LogLevel=QUIET".into()]);
     let focus = watch::Sender::new(String::new());
     tokio::spawn(requests::watch(api.clone(), first, focus.subscribe(), sender.clone()));
-    let mut terminate = system::terminations()?;
     let mut state = State::new(api.client.host.clone());
+    if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
+        let Some(whole @ News::Whole(_)) = news.recv().await else { anyhow::bail!("the daemon sent no overview") };
+        state.learn(whole);
+        return Ok(writeln!(io::stdout(), "{}", screen::plain_table(&mut state))?);
+    }
+    let mut terminate = system::terminations()?;
     let mut terminal = Terminal::enter()?;
     let mut has_changed = true;
     // Each page has a channel of its own, so that it gets nothing that was meant for the previous one.

@@ -32,6 +32,14 @@ pub(super) fn render(state: &mut State, width: usize, height: usize) -> Vec<Line
     head.into_iter().chain(body).chain(foot).take(height).collect()
 }
 
+/// Returns all rows of the page without colours, for a pipe or a file.
+pub(super) fn plain_table(state: &mut State) -> String {
+    const WIDTH: usize = 400;
+    let rows = state.rows();
+    let lines = table(state, &rows, WIDTH, rows.len().max(1));
+    Vec::from_iter(lines.iter().map(|line| line.content().trim_end())).join("\n")
+}
+
 /// Splits a text after `width` columns.
 fn split(text: &str, width: usize) -> (&str, &str) {
     let mut used = 0;
