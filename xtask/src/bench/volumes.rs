@@ -4,7 +4,7 @@
 //! two advantages: it talks to its own daemon without encryption, and it does not stop or start a task.
 
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -183,9 +183,14 @@ fn move_volume(lab: &Lab, target: usize) -> anyhow::Result<f64> {
     command.env("DOCKER_HOST", format!("unix://{}", lab.hosts[0].socket));
     command.args(["volume", "move", VOLUME, &lab.hosts[target].name]);
     let begun = Instant::now();
-    let output = command.output()?;
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    // After its line about the move, the command waits for the services.
+    let mut stdout = BufReader::new(child.stdout.take().context("volume move has no output")?);
+    stdout.read_line(&mut String::new())?;
+    let seconds = begun.elapsed().as_secs_f64();
+    let output = child.wait_with_output()?;
     ensure!(output.status.success(), "volume move: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(begun.elapsed().as_secs_f64())
+    Ok(seconds)
 }
 
 /// Returns the time between the last write of the first task and the first write of the second.
