@@ -28,6 +28,7 @@ use crate::api::{Api, PATIENCE, decode, escaped};
 use crate::consent::{self, Consent};
 use crate::format::{Format, List};
 use crate::names::{self, Kind};
+use crate::output::{Line, to_stderr};
 use crate::{comeback, complete};
 
 const VOLUMES: &str = "/skep/volumes";
@@ -249,7 +250,7 @@ pub(crate) async fn run(api: &Api, mut command: VolumeCommand) -> anyhow::Result
             println!("{}", moves::follow(api, path(&volume), &target, quiet).await?);
             // The result is known, so a service that stays away is no failure of the move.
             if let Err(error) = comeback::await_return(api, well, quiet).await {
-                crate::stack::warn(&[format!("a service has not come back: {error:#}")]);
+                to_stderr(&Line::warning(&format!("a service has not come back: {error:#}")));
             }
             Ok(())
         }

@@ -84,6 +84,18 @@ fn a_secret_that_is_set_makes_a_revision_that_can_be_rolled_back() {
 }
 
 #[test]
+fn a_deploy_warns_if_it_undoes_a_rotation() {
+    let mut swarm = Swarm::with_shop();
+    swarm.roll_out(SHOP, &setting("shop_password", "two"));
+    let mut warns = |value: &str| {
+        let files = shop(|requested| _ = requested.secrets.insert("shop_password".into(), content_of(value)));
+        let reply = swarm.admit(&caller(SHOP), &deploying(files)).unwrap().reply;
+        reply.warnings.join(" ").contains("`skep secret set` gave shop_password")
+    };
+    assert!(warns("one") && !warns("two"));
+}
+
+#[test]
 fn a_secret_that_is_set_during_a_deploy_does_not_undo_it() {
     let mut swarm = Swarm::with_shop();
     swarm.ask(SHOP, &deploying(shop_with_web("registry.test/web:2"))).unwrap();

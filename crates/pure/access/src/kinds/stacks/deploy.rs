@@ -112,6 +112,7 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
             warnings.push(format!("{name} stays at 0 replicas: `docker service scale {name}={declared}` starts it"));
         }
     }
+    warnings.extend(super::rotation::undone_by(&present, &content));
     let is_released = |name: &str| !changes_variables && chosen.contains(name);
     let has_dump = content.services.values().any(|entry| asks_for_dump(&entry.spec));
     let on_workers = if variables::has_secret_ones(&content) { Format::THIRD } else { Format::RESOURCES };

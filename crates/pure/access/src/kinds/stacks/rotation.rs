@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use skep_model::containers::secret::{SecretBytes, VersionOrigin};
 use skep_model::deploys::automation::cron::is_one_off;
-use skep_model::deploys::stack::{DataStep, Origin, Outcome, Stack};
+use skep_model::deploys::stack::{Content, DataStep, Origin, Outcome, Stack};
 use skep_model::services::service::{Service, ServiceSpec};
-use skep_model::{Labels, STACK_LABEL};
+use skep_model::{Labels, STACK_LABEL, SecretId};
 use skep_store::{Change, ObjectKey, View};
 
 use super::edits;
@@ -83,6 +83,30 @@ pub(crate) fn set(
             stack.name
         )
     })))
+}
+
+/// Returns a warning for each secret whose value from `skep secret set` a deploy of `content` replaces.
+pub(super) fn undone_by(present: &Present<'_>, content: &Content) -> BTreeSet<String> {
+    let base = present.base();
+    let undone = present.view.revisions(present.name).into_iter().filter_map(|revision| {
+        let Origin::Rotation { name } = &revision.origin else { return None };
+        let set = version_in(&revision.content, name)?;
+        (version_in(&base, name)? == set && version_in(content, name)? != set).then_some(name)
+    });
+    let warning = |name| {
+        format!(
+            "this deploy replaces the value that `skep secret set` gave {name}, because the project has another. To \
+             keep that value, put it into the secret's file or variable"
+        )
+    };
+    undone.map(warning).collect()
+}
+
+/// Returns the version of a secret that the long-running services have.
+fn version_in<'a>(content: &'a Content, name: &str) -> Option<&'a SecretId> {
+    let specs = content.services.values().map(|entry| &entry.spec).filter(|spec| !spec.mode.is_job());
+    let mut used = specs.flat_map(|spec| spec.task.containers()).flat_map(|container| &container.secrets);
+    used.find(|used| used.secret_name == name).map(|used| &used.secret_id)
 }
 
 /// An operator's object belongs to the stack that its name begins with.
