@@ -78,7 +78,7 @@ impl New {
         match self.print(&Vec::from_iter(matching), &found) {
             0 if found.source.is_empty() => bail!("there is no template {name}{advice}\n{HOW_TO_SET}"),
             0 => bail!("there is no template {name}, and none has these words{advice}"),
-            number => bail!("nothing was written, because no template is called {name}: choose one of these {number}"),
+            _ => bail!("no template is called {name}. To write a project from this list, run `skep new NAME`"),
         }
     }
 

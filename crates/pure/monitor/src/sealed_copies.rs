@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use skep_model::deploys::stack::Revision;
+use skep_access::check_job_name;
 use skep_model::deploys::stack::sealed::{BackupCheck, CopyProgress, CopyPurpose, CopyStage, SealedCopy};
-use skep_model::deploys::stack::{Phase, Stack};
+use skep_model::deploys::stack::{Phase, Revision, Stack};
 use skep_model::monitoring::alerts::Problems;
 use skep_model::monitoring::overview::{BackupCheckRow, FailureReport, Tone};
 use skep_model::resource::Stored;
@@ -54,8 +54,8 @@ pub(crate) fn notes_of_try(progress: &CopyProgress) -> Vec<String> {
             notes.push(format!("The release first came up on a sealed copy. That try took {took}."));
         }
         Some(failure) if !failure.service.is_empty() => notes.push(
-            "The copy could reach neither the internet nor other stacks. If the release failed for that reason, use \
-             `skep deploy --no-try`."
+            "The copy could reach neither the internet nor other stacks. Only if the release needs them, skip the try \
+             with `skep deploy --no-try`."
                 .to_owned(),
         ),
         Some(_) => {}
@@ -99,6 +99,14 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
     let failed_task = task.as_ref().and_then(|id| view.task(id));
     let task_name =
         failed_task.and_then(|it| Some(format!("{}@{}", view.task_name(it), hostname(view, it.node_id.as_ref()?))));
+    let mut notes = copy.as_ref().map(|copy| copy.status.notes.clone()).unwrap_or_default();
+    if copy
+        .as_ref()
+        .zip(failed_task)
+        .is_some_and(|(copy, task)| task.service_name == check_job_name(&copy.status.stack))
+    {
+        notes.push("The command ran in a new container, so it must name its server, as in `psql -h db`.".to_owned());
+    }
     let row = BackupCheckRow {
         stack: stack.to_owned(),
         schedule: settings.schedule.map(|schedule| schedule.to_string()).unwrap_or_default(),
@@ -111,7 +119,7 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
             ..FailureReport::default()
         }),
         summary: sentences.join(" "),
-        notes: copy.map(|copy| copy.status.notes.clone()).unwrap_or_default(),
+        notes,
     };
     (row, failed_task.map(|task| task.id.clone()))
 }

@@ -76,7 +76,10 @@ fn a_backup_that_restores_but_does_not_start_raises_an_alert_until_one_does() {
 
     shop.inside("db", "sed -i s/damaged/monday/ /data/rows");
     shop.exits(0, "skep backup now");
-    has(&shop.exits(1, "skep backup check web grep -c friday /etc/hostname"), &["the command failed"]);
+    has(
+        &shop.exits(1, "skep backup check web grep -c friday /etc/hostname"),
+        &["the command failed", "in a new container"],
+    );
     shop.exits(0, "skep backup check --schedule '@every 2s' web sh -c 'wget -qO- shop_db/rows | grep monday'");
     swarm.soon("skep backup status 2>&1", "Stack shop: It last started from its backup");
     swarm.soon("skep alert ls | grep -c backup-check | sed s/^/count=/", "count=0");

@@ -144,7 +144,10 @@ impl SealedStack {
         let specs = || self.present.services.values().map(|entry| &entry.spec);
         let service = specs().find(|spec| spec.short_name() == command.service).ok_or_else(|| {
             let names = Vec::from_iter(specs().map(ServiceSpec::short_name)).join(", ");
-            format!("the command's service {:.100} is not in the copy, which has {names}", command.service)
+            format!(
+                "the command's service {:.100} is not in the copy, which has no jobs: use one of {names}",
+                command.service
+            )
         })?;
         Ok(check_job(service, command))
     }
