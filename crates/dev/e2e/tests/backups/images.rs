@@ -8,13 +8,19 @@ use crate::backups::swarm::Swarm;
 fn an_imported_image_stays_in_the_backups_after_its_first_node_was_removed() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 2)) else { return };
     swarm.set_target("$PWD/target --keep last=1");
-    // Only node3 has the images. The manager then gets a copy of one, and the other worker a copy of the other.
-    for (image, node) in [("on-manager", "node1"), ("on-worker", "node2")] {
-        let import =
-            format!("docker -H $HOST3 commit -c 'ENV NAME={image}' $(docker -H $HOST3 create busybox) {image}");
-        let create = format!("docker service create -q --no-resolve-image --name {image} --init");
-        swarm.sh(&format!("docker node update --label-add skep.builder=true node3; {import}")).ok();
+    // The images come after their services, so the swarm has not pinned them to an id. Only node3 has the images. The
+    // manager then borrows one, and the other worker borrows the other.
+    let places = [("on-manager", "node1"), ("on-worker", "node2")];
+    swarm.sh("docker node update --label-add skep.builder=true node3").ok();
+    for (image, node) in places {
+        let create = format!("docker service create -d --no-resolve-image --name {image} --init");
         swarm.sh(&format!("{create} --constraint node.hostname=={node} {image} sleep 1d")).ok();
+        swarm
+            .sh(&format!("docker -H $HOST3 commit -c 'ENV NAME={image}' $(docker -H $HOST3 create busybox) {image}"))
+            .ok();
+    }
+    for (service, _) in places {
+        swarm.lab.await_running(service, 1);
     }
     let plan = "skep backup now; skep backup recover $PWD/target --recovery-key-file key --dry-run";
     swarm.says(plan, "that no registry has: 2 ");
