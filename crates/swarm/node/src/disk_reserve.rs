@@ -15,6 +15,8 @@ const DISK_SHARE: u64 = 50;
 const AMPLE_BYTES: u64 = 20 << 30;
 /// Room for the folders and files of one container.
 const TASK_BYTES: u64 = 512 << 10;
+/// ext4 counts up to this much as free that it keeps for its own metadata, and that not even root can use.
+const KEPT_BY_FILE_SYSTEM_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Need {
@@ -31,6 +33,11 @@ pub(crate) struct Reserve {
 
 fn full_size(disk_bytes: u64) -> u64 {
     LARGEST_BYTES.min(disk_bytes / DISK_SHARE)
+}
+
+/// Returns the room for the daemon, which may also use the blocks that are free but only available to root.
+fn usable_bytes(free: u64, available: u64) -> u64 {
+    available.max(free.saturating_sub(KEPT_BY_FILE_SYSTEM_BYTES))
 }
 
 /// Returns the size that the file has after it has met the need.
@@ -70,8 +77,8 @@ impl Reserve {
     pub(crate) fn release(&self, need: Need) {
         let Ok(disk) = nix::sys::statvfs::statvfs(&self.data_root) else { return };
         let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
-        // The daemon may use the blocks that the file system keeps for root.
-        let space = Space::new(bytes(disk.blocks()), bytes(disk.blocks_free()));
+        let usable = usable_bytes(bytes(disk.blocks_free()), bytes(disk.blocks_available()));
+        let space = Space::new(bytes(disk.blocks()), usable);
         let Ok((size, file)) = self.open(false).and_then(|file| Ok((file.metadata()?.len(), file))) else { return };
         let kept = size_after(size, need, space);
         if kept < size && file.set_len(kept).and_then(|()| file.sync_all()).is_ok() {
@@ -83,6 +90,12 @@ impl Reserve {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_blocks_that_ext4_keeps_for_itself_are_no_room() {
+        assert_eq!(usable_bytes(5 << 20, 52 << 10), 52 << 10);
+        assert_eq!(usable_bytes(116 << 20, 0), 100 << 20);
+    }
 
     #[test]
     fn only_the_missing_room_is_given_up_and_tasks_leave_half() {
