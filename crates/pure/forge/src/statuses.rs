@@ -51,8 +51,7 @@ pub struct Links {
 
 /// Returns the statuses to send, those of earlier commits first. `deploys` begins with the oldest revision.
 pub fn due(status: &GitStatus, deploys: &[Deploy<'_>]) -> Vec<Due> {
-    let earlier =
-        status.sent.iter().filter(|sent| sent.state == CommitState::Pending && !is_current(status, &sent.commit));
+    let earlier = status.sent.iter().filter(|sent| sent.state.is_open() && !is_current(status, &sent.commit));
     let mut commits = Vec::from_iter(earlier.map(|sent| &sent.commit).chain([&status.commit, &status.trying]));
     commits.retain(|commit| !commit.is_empty());
     commits.dedup();
@@ -81,6 +80,9 @@ fn wanted(
     commit: &str,
     sent: Option<CommitState>,
 ) -> Option<(CommitState, String)> {
+    if commit == status.trying && !status.error.is_empty() {
+        return Some((CommitState::Postponed, "Not deployed yet: it met an error, and is tried again".to_owned()));
+    }
     if commit == status.trying {
         return Some((CommitState::Pending, "Deploying".to_owned()));
     }
@@ -94,7 +96,7 @@ fn wanted(
         return Some((CommitState::Cancelled, "Replaced by a newer commit".to_owned()));
     }
     // The commit has changed nothing, so it fares as the newest revision does. Later revisions do not concern it.
-    if sent.is_some_and(|state| state != CommitState::Pending) {
+    if sent.is_some_and(|state| !state.is_open()) {
         return None;
     }
     let (state, description) = of_deploy(deploys.last()?);
@@ -106,7 +108,7 @@ fn of_deploy(Deploy { revision, outcome, .. }: &Deploy<'_>) -> (CommitState, Str
         None => (CommitState::Pending, "Deploying".to_owned()),
         Some(Outcome::Deployed) => (CommitState::Success, format!("Revision {revision} is deployed")),
         Some(Outcome::TakenBack { .. }) => {
-            (CommitState::Failure, format!("Revision {revision} failed, and was rolled back"))
+            (CommitState::Failure, format!("Revision {revision} failed, and the stack is as before"))
         }
         Some(Outcome::NotRestored { .. }) => (CommitState::Failure, format!("Revision {revision} failed")),
         Some(Outcome::Superseded | Outcome::Interrupted) => {
@@ -124,7 +126,7 @@ pub fn after_sending(old: &GitStatus, due: &Due, result: &Result<SentStatus, Fai
         status.sent.retain(|sent| sent.commit != due.commit);
     }
     status.sent.extend(result.as_ref().ok().cloned());
-    status.sent.retain(|sent| sent.state == CommitState::Pending || is_current(old, &sent.commit));
+    status.sent.retain(|sent| sent.state.is_open() || is_current(old, &sent.commit));
     if !is_given_up {
         status.send_error = result.as_ref().err().map(|failure| failure.reason.clone()).unwrap_or_default();
     }
@@ -134,8 +136,8 @@ pub fn after_sending(old: &GitStatus, due: &Due, result: &Result<SentStatus, Fai
 impl Due {
     pub fn request(&self, forge: &Forge, stack: &str, links: &Links) -> Request {
         let state = match (self.state, forge.kind) {
-            (CommitState::Pending, Kind::GitLab) => "running",
-            (CommitState::Pending, _) => "pending",
+            (CommitState::Pending | CommitState::Postponed, Kind::GitLab) => "running",
+            (CommitState::Pending | CommitState::Postponed, _) => "pending",
             (CommitState::Success, _) => "success",
             (CommitState::Failure, Kind::GitLab) => "failed",
             (CommitState::Failure, _) => "failure",

@@ -240,6 +240,8 @@ async fn look(
             building: building.clone(),
             trying: trying.clone(),
             hold: None,
+            // An earlier error was not this commit's, unless the commit is being tried again.
+            error: if old.trying == trying { old.error.clone() } else { String::new() },
             ..old.clone()
         };
         update(node, stack, source, &begun).await?;

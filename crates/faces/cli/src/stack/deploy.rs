@@ -191,6 +191,9 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
     }
     if let (Some(url), Some(stack)) = (&input.git, &options.name) {
         let request = git_request(url, input, follow)?;
+        if form != Form::Quiet {
+            to_stderr(&[Line::text("The swarm is fetching the repository.")]);
+        }
         return Ok(Change {
             replaces_data: false,
             asks: false,

@@ -44,8 +44,21 @@ fn a_commit_is_pending_from_its_build_until_its_deploy_has_ended() {
     (status.commit, status.trying) = ("b".into(), String::new());
     assert!(send(&mut status, &[("a", GOOD), ("b", None)]).is_empty());
     let sent = send(&mut status, &[("a", GOOD), ("b", Some(&rolled_back()))]);
-    assert_eq!(sent, ["b Failure: Revision 2 failed, and was rolled back"]);
+    assert_eq!(sent, ["b Failure: Revision 2 failed, and the stack is as before"]);
     assert_eq!(status.sent.len(), 1);
+}
+
+#[test]
+fn a_postponed_commit_says_so_until_it_is_deployed_or_replaced() {
+    let mut status = GitStatus { trying: "b".into(), ..at("a") };
+    send(&mut status, &[("a", GOOD)]);
+    status.error = "hunter2".into();
+    let postponed = "b Postponed: Not deployed yet: it met an error, and is tried again";
+    assert_eq!(send(&mut status, &[("a", GOOD)]), [postponed]);
+    let mut deployed = GitStatus { sent: status.sent.clone(), ..at("b") };
+    assert_eq!(send(&mut deployed, &[("a", GOOD), ("b", GOOD)]), ["b Success: Revision 2 is deployed"]);
+    (status.trying, status.error) = ("c".into(), String::new());
+    assert_eq!(send(&mut status, &[("a", GOOD)]), ["b Cancelled: Replaced by a newer commit", "c Pending: Deploying"]);
 }
 
 #[test]

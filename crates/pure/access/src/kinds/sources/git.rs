@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use skep_model::Timestamp;
 use skep_model::admin::access::{Account, Role, Token};
 use skep_model::deploys::stack::Stack;
-use skep_model::deploys::stack::forge::CommitState;
 use skep_model::deploys::stack::git::{
     CommitFiles, GitDeployRequest, GitIdentity, GitSource, GitStatus, INTERVALS, Transport,
 };
@@ -124,7 +123,7 @@ pub(crate) fn follow(
     let earlier =
         view.get::<GitSource>(stack).filter(|old| old.spec.requested.address.url == source.requested.address.url);
     let mut sent = earlier.map(|old| old.status.sent.clone()).unwrap_or_default();
-    sent.retain(|status| status.state == CommitState::Pending);
+    sent.retain(|status| status.state.is_open());
     let status = GitStatus { commit: commit.to_owned(), files, sent, ..GitStatus::default() };
     let owner = Owner::Resource(ResourceKey::of::<Stack>(stack));
     let resource = Resource::with_status(stack, source.clone(), status).owned_by(Some(owner));

@@ -29,10 +29,19 @@ impl CiHold {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitState {
     Pending,
+    /// Something was missing, such as an image. The leader tries the commit again.
+    Postponed,
     Success,
     Failure,
     /// The deploy was given up, usually for a newer commit.
     Cancelled,
+}
+
+impl CommitState {
+    /// Whether another status must follow this one.
+    pub fn is_open(self) -> bool {
+        matches!(self, Self::Pending | Self::Postponed)
+    }
 }
 
 /// The last status that the forge has accepted for a commit.
