@@ -29,6 +29,8 @@ pub(crate) fn start(state: &ServerState) {
     let caller = state.clone();
     let execute =
         std::sync::Arc::new(move |node_id, command| task_commands::on_node(caller.clone(), node_id, command).boxed());
+    let checking = skep_observer::run_check_commands(state.node().clone(), execute.clone());
+    tokio::spawn(state.stop().clone().run_until_cancelled_owned(checking));
     tokio::spawn(
         state.stop().clone().run_until_cancelled_owned(skep_observer::run_commands(state.node().clone(), execute)),
     );

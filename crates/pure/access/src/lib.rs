@@ -80,7 +80,7 @@ pub use kinds::stacks::image_update::volumes_to_back_up;
 pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::removal::changes as stack_removal;
 pub use kinds::stacks::rollback::rollback_target;
-pub use kinds::stacks::sealed::{SealedStack, check_job, check_job_name, seal};
+pub use kinds::stacks::sealed::{SealedStack, seal};
 pub use kinds::stacks::sleep::{put_to_sleep, wake_up};
 pub use kinds::stacks::variables::origin_of_change;
 pub use kinds::stacks::with_data::revision_with_backup_of;

@@ -119,7 +119,7 @@ fn fate(view: &View, stack: &Stored<'_, Stack>, number: u64) -> (HealthState, To
     match (stack.status.ended.get(&number).map(|ended| &ended.outcome), phase) {
         (Some(Outcome::Deployed), _) => (HealthState::Deployed, Tone::Good, "was deployed"),
         (Some(Outcome::TakenBack { .. }), _) if has_failed_try(view, stack.name, number) => {
-            (HealthState::RolledBack, Tone::Warning, "did not pass its try, and was not deployed")
+            (HealthState::TryFailed, Tone::Warning, "did not pass its try, and was not deployed")
         }
         (Some(Outcome::TakenBack { .. }), _) => (HealthState::RolledBack, Tone::Warning, "failed and was rolled back"),
         (Some(Outcome::NotRestored { .. }), _) => {

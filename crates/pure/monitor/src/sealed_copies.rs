@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use skep_access::check_job_name;
 use skep_model::deploys::stack::sealed::{BackupCheck, CopyProgress, CopyPurpose, CopyStage, SealedCopy};
 use skep_model::deploys::stack::{Phase, Revision, Stack};
 use skep_model::monitoring::alerts::Problems;
 use skep_model::monitoring::overview::{BackupCheckRow, FailureReport, Tone};
 use skep_model::resource::Stored;
+use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
@@ -38,7 +38,7 @@ pub(crate) fn progress(view: &View, copy: &Stored<'_, SealedCopy>) -> String {
         CopyStage::Starting | CopyStage::Releasing if !has_data => format!("Preparing the sealed copy {name}."),
         CopyStage::Starting => "Starting the services on the copy, as they run in production.".to_owned(),
         CopyStage::Releasing => "Trying the release on the copy.".to_owned(),
-        CopyStage::RunningCommand => "Running the command on the copy.".to_owned(),
+        CopyStage::RunningCommand(_) | CopyStage::CommandEnded(_) => "Running the command on the copy.".to_owned(),
         CopyStage::Ended(end) if end.failure.is_some() => "The try has failed.".to_owned(),
         CopyStage::Ended(_) => "The release has come up on the copy.".to_owned(),
     }
@@ -74,7 +74,7 @@ pub fn checks(view: &View, now: Timestamp) -> Vec<BackupCheckRow> {
     let stacks =
         view.all::<BackupCheck>().map(|check| check.name).chain(of_copies.map(|it| it.spec.production.as_str()));
     let deployed = std::collections::BTreeSet::from_iter(stacks.filter(|it| view.services_of(it).next().is_some()));
-    deployed.into_iter().map(|stack| check(view, stack, now).0).collect()
+    deployed.into_iter().map(|stack| BackupCheckRow { output: Vec::new(), ..check(view, stack, now).0 }).collect()
 }
 
 /// Returns a stack's checks, and the task whose output explains the last failure.
@@ -99,14 +99,6 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
     let failed_task = task.as_ref().and_then(|id| view.task(id));
     let task_name =
         failed_task.and_then(|it| Some(format!("{}@{}", view.task_name(it), hostname(view, it.node_id.as_ref()?))));
-    let mut notes = copy.as_ref().map(|copy| copy.status.notes.clone()).unwrap_or_default();
-    if copy
-        .as_ref()
-        .zip(failed_task)
-        .is_some_and(|(copy, task)| task.service_name == check_job_name(&copy.status.stack))
-    {
-        notes.push("The command ran in a new container, so it must name its server, as in `psql -h db`.".to_owned());
-    }
     let row = BackupCheckRow {
         stack: stack.to_owned(),
         schedule: settings.schedule.map(|schedule| schedule.to_string()).unwrap_or_default(),
@@ -119,7 +111,8 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
             ..FailureReport::default()
         }),
         summary: sentences.join(" "),
-        notes,
+        notes: copy.as_ref().map(|copy| copy.status.notes.clone()).unwrap_or_default(),
+        output: copy.iter().flat_map(|copy| copy.status.output.lines()).map(plain).collect(),
     };
     (row, failed_task.map(|task| task.id.clone()))
 }

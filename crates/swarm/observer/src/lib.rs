@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod alerts;
+mod check_command;
 mod commands;
 mod free_room;
 mod heartbeat;
@@ -27,6 +28,7 @@ mod way_in;
 use skep_boxed::boxed;
 
 pub use alerts::send_alerts;
+pub use check_command::run_check_commands;
 pub use commands::{Execute, run_commands};
 pub use free_room::measure_room;
 pub use observer::{Observer, seconds};

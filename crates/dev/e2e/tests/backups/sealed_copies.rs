@@ -76,10 +76,11 @@ fn a_backup_that_restores_but_does_not_start_raises_an_alert_until_one_does() {
 
     shop.inside("db", "sed -i s/damaged/monday/ /data/rows");
     shop.exits(0, "skep backup now");
-    has(
-        &shop.exits(1, "skep backup check web grep -c friday /etc/hostname"),
-        &["the command failed", "in a new container"],
-    );
+    has(&shop.exits(1, "skep backup check web sh -c 'echo no friday; exit 7'"), &["| no friday", "exit code 7"]);
+    has(&shop.exits(1, "skep backup check web no-such-program"), &["no-such-program", "has failed"]);
+    has(&shop.exits(1, "skep backup check migrate true"), &["name one of db, web"]);
+    // A database's client connects to its own container by default.
+    has(&shop.exits(0, "skep backup check db wget -qO- 127.0.0.1/rows"), &["| monday", "started from its backup"]);
     shop.exits(0, "skep backup check --schedule '@every 2s' web sh -c 'wget -qO- shop_db/rows | grep monday'");
     swarm.soon("skep backup status 2>&1", "Stack shop: It last started from its backup");
     swarm.soon("skep alert ls | grep -c backup-check | sed s/^/count=/", "count=0");

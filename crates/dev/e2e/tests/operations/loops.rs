@@ -5,9 +5,10 @@ use skep_e2e::shell::Shell;
 
 use crate::operations::setup::{CREATE, Inbox};
 
-const LOOPS: [&str; 16] = [
+const LOOPS: [&str; 17] = [
     "alerts",
     "certificates",
+    "check-command",
     "commit-statuses",
     "decisions",
     "dispatcher",

@@ -150,6 +150,16 @@ fn no_copy_starts_without_room() {
 }
 
 #[test]
+fn a_copy_needs_the_memory_that_its_services_reserve() {
+    let mut compose = shop(1, json!({}));
+    compose["services"]["web"]["deploy"]["resources"] = json!({"reservations": {"memory": "20G"}});
+    let mut swarm = deployed(&compose);
+    swarm.used_memory = 40 << 30;
+    compose["services"]["web"]["environment"]["VERSION"] = json!(2);
+    assert_stopped_by_try(&swarm.deploy(&compose.to_string()), "no node has 20");
+}
+
+#[test]
 fn a_rollback_and_a_change_without_new_tasks_are_not_tried() {
     let mut swarm = deployed(&shop(1, json!({})));
     assert_eq!(swarm.deploy(&shop(2, json!({})).to_string()), Outcome::Deployed);

@@ -14,12 +14,13 @@ use crate::volume::progress::{Display, Poller, Step};
 /// Prove a stack's backup by starting the application from it
 ///
 /// The stack's last backup is restored into a sealed copy, which has production's variables and can reach nothing. The
-/// check succeeds if all services come up there, and if the command succeeds. The command runs in a new container of
-/// the service, as with `skep run`. The copy is then removed. A failure is an alert until a later check succeeds.
+/// check succeeds if all services come up there, and if the command succeeds. The command runs in the service's
+/// container there, as with `skep exec`. The copy is then removed. A failure is an alert until a later check succeeds.
 #[derive(Args)]
 #[command(after_help = "Examples:
   skep backup check
   skep backup check web ./manage.py check_orders     with a command that must succeed
+  skep backup check db psql -U postgres -c 'table orders limit 1'
   skep backup check --schedule @weekly web ./manage.py check_orders")]
 pub struct CheckArgs {
     /// Check at these times, and not now: '30 2 * * 0' (UTC), @weekly, or off
@@ -51,6 +52,7 @@ impl CheckArgs {
         }
         let row = follow(api, path, row).await.context("cannot follow the check: see `skep backup status`")?;
         to_stderr(&Vec::from_iter(row.notes.iter().map(|note| Line::text(note))));
+        to_stdout(&Vec::from_iter(row.output.iter().map(|line| Line::text(&format!("  | {line}")))));
         if let Some(failure) = &row.failure {
             to_stderr(&words::failure(failure));
             bail!("the backup check of {stack} has failed");

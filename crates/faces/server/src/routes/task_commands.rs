@@ -1,4 +1,4 @@
-//! Runs a scheduled command in a task's container, at the request of the swarm's leader.
+//! Runs a scheduled command or that of a backup check in a task's container, at the request of the swarm's leader.
 
 use std::time::{Duration, Instant};
 

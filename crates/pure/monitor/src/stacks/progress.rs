@@ -51,7 +51,7 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
     let rollout = stack.status.rollout.as_ref().filter(|rollout| rollout.revision == number);
     let copy = sealed_copies::of_revision(view, name, number);
     let has_failed_on_copy = has_failed_try(view, name, number);
-    if has_failed_on_copy && state.state == HealthState::RolledBack {
+    if state.state == HealthState::TryFailed {
         state.summary = format!("Revision {number} of {name} did not pass its try. Production was not touched.");
     }
     let outcome = match stack.status.ended.get(&number) {

@@ -214,10 +214,7 @@ fn check_second_server(view: &View, source: &Service, run: &ServiceSpec) -> Resu
 }
 
 /// Leaves out what makes the service's tasks known and kept: ports, aliases, labels, checks, restarts and sidecars.
-pub(super) fn without_identity(
-    ServiceSpec { mut labels, mut task, mut networks, .. }: ServiceSpec,
-    name: String,
-) -> ServiceSpec {
+fn without_identity(ServiceSpec { mut labels, mut task, mut networks, .. }: ServiceSpec, name: String) -> ServiceSpec {
     labels.retain(|key, _| KEPT_LABELS.contains(&key.as_str()));
     for attachment in task.networks.iter_mut().chain(&mut networks) {
         (attachment.aliases, attachment.address) = Default::default();

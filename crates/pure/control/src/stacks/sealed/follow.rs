@@ -1,22 +1,18 @@
-//! The later stages of a sealed copy: waits until its services have come up, gives it the release or runs the owner's
-//! command, and judges the result.
+//! The later stages of a sealed copy: waits until its services have come up, gives it the release, and judges the
+//! result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_access::{check_job, check_job_name};
-use skep_model::ServiceId;
-use skep_model::deploys::stack::sealed::{CheckCommand, CopyPurpose, CopyStage};
+use skep_model::deploys::stack::sealed::{CopyPurpose, CopyStage};
 use skep_model::deploys::stack::{Failure, Outcome, Phase, Stack};
 use skep_model::resource::Resource;
-use skep_model::services::service::Service;
 use skep_model::services::task::TaskState;
-use skep_store::Change;
 
 use super::{Work, failure};
 
 /// The state of the revision that the copy is deploying.
-enum Deploy {
+pub(super) enum Deploy {
     UnderWay,
     Succeeded,
     Failed(Failure),
@@ -24,7 +20,7 @@ enum Deploy {
 
 impl Work<'_> {
     /// Fails if a user has changed or removed the copy.
-    fn deploy(&self) -> Result<Deploy, Failure> {
+    pub(super) fn deploy(&self) -> Result<Deploy, Failure> {
         let stack = self.view.get::<Stack>(&self.progress.stack).filter(|it| !it.spec.is_edited && !it.spec.is_removed);
         let stack = stack.ok_or_else(|| failure("the copy was changed or removed by hand".to_owned()))?;
         let phase = stack.status.rollout.as_ref().map(|rollout| &rollout.phase);
@@ -49,7 +45,7 @@ impl Work<'_> {
             }
             (Deploy::Failed(failure), _) => return Err(failure),
             (Deploy::Succeeded, CopyPurpose::Release(_)) => self.give_release(),
-            (Deploy::Succeeded, CopyPurpose::BackupCheck(Some(command))) => self.run(command)?,
+            (Deploy::Succeeded, CopyPurpose::BackupCheck(Some(command))) => self.begin_command(command)?,
             (Deploy::Succeeded, CopyPurpose::BackupCheck(None)) => self.end(None),
         }
         Ok(())
@@ -74,31 +70,6 @@ impl Work<'_> {
             Deploy::Succeeded => self.end(None),
             Deploy::Failed(failure) => return Err(failure),
         }
-        Ok(())
-    }
-
-    fn run(&mut self, command: &CheckCommand) -> Result<(), Failure> {
-        let service = self.view.services_of(&self.progress.stack).find(|it| it.spec.short_name() == command.service);
-        let service = service.ok_or_else(|| failure(format!("the command's service {} is gone", command.service)))?;
-        let job = Service::new(ServiceId::from_bits(self.ids.next_id()), check_job(&service.spec, command));
-        let refused = |refused| failure(format!("the command was refused: {refused}"));
-        self.plan.try_push(Change::CreateService(Box::new(job))).map_err(refused)?;
-        self.progress.stage = CopyStage::RunningCommand;
-        Ok(())
-    }
-
-    pub(super) fn await_command(&mut self) -> Result<(), Failure> {
-        self.deploy()?;
-        let job = self.view.service_named(&check_job_name(&self.progress.stack));
-        let job = job.ok_or_else(|| failure("the command was removed".to_owned()))?;
-        let Some(task) = self.view.tasks_of_service(&job.id).find(|task| task.status.state.is_terminal()) else {
-            return Ok(());
-        };
-        if task.status.state != TaskState::Complete {
-            let reason = format!("the command failed: {:.500}", task.status.cause());
-            return Err(Failure { task: Some(task.id.clone()), ..failure(reason) });
-        }
-        self.end(None);
         Ok(())
     }
 

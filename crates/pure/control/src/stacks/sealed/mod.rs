@@ -1,18 +1,19 @@
 //! The leader's state machine for *sealed copies*: temporary copies of a stack that can reach nothing (ADR 0061).
 //!
 //! ```text
-//!   Waiting --> BackingUp --> Measuring --> Measured --> Starting --+--> Releasing -------+--> Ended
-//!               (a release)   (the nodes)                           +--> RunningCommand --+
+//!   Waiting --> BackingUp --> Measuring --> Measured --> Starting --+--> Releasing -----------------------+--> Ended
+//!               (a release)   (the nodes)                           +--> RunningCommand --> CommandEnded -+
 //! ```
 //!
 //! The copy is a stack of its own, so the usual deploy restores its data, starts it and judges it. Its first revision
 //! has the services as they run in production, and its second revision has the release that is tried. Any copy that no
 //! unfinished request names is removed, so nothing is left behind after a failure or a change of the leader.
 //!
-//! `start` makes the copy, `room` chooses its nodes, `follow` judges it, and `checks` keeps the schedule and the
-//! results of backup checks.
+//! `start` makes the copy, `room` chooses its nodes, `follow` judges it, `command` runs the owner's command on it, and
+//! `checks` keeps the schedule and the results of backup checks.
 
 mod checks;
+mod command;
 mod follow;
 mod room;
 mod start;
@@ -28,6 +29,7 @@ use skep_model::resource::{Owner, Resource, ResourceKey, Stored};
 use skep_model::time::in_words;
 use skep_store::View;
 
+pub use self::command::{DueCommand, command_ended, due_command};
 pub use self::room::{awaiting_measurement, measured};
 use super::{Next, enter};
 use crate::ctx::IdSource;
@@ -153,7 +155,11 @@ impl Work<'_> {
             CopyStage::Measured(room) => self.create(&room),
             CopyStage::Starting => self.await_start(),
             CopyStage::Releasing => self.await_release(),
-            CopyStage::RunningCommand => self.await_command(),
+            CopyStage::RunningCommand(task) => self.await_command(&task),
+            CopyStage::CommandEnded(reason) => {
+                self.end(reason.map(failure));
+                Ok(())
+            }
         }
     }
 

@@ -71,11 +71,14 @@ impl Group {
         self.services.iter().any(|service| service.spec.name == name)
     }
 
-    /// Returns the memory that each service is expected to take, by its name in the Compose file.
-    fn memory(&self, production: &str, free: &FreeRoom) -> BTreeMap<&str, u64> {
+    /// Returns the memory that each service is expected to take, by its name in the Compose file. A task takes what it
+    /// uses in production, or what it reserves there if that is more.
+    fn memory(&self, production: &str, copy: &SealedStack, free: &FreeRoom) -> BTreeMap<&str, u64> {
         let of_service = self.services.iter().map(|Service { spec, .. }| {
             let measured = free.task_memory.get(&format!("{production}_{}", spec.short_name())).copied();
-            (spec.short_name(), measured.unwrap_or(UNMEASURED_TASK_BYTES).saturating_mul(tasks_of(spec)))
+            let reserved = copy.reserved_memory.get(&spec.name).copied().unwrap_or_default();
+            let of_task = measured.unwrap_or(UNMEASURED_TASK_BYTES).max(reserved);
+            (spec.short_name(), of_task.saturating_mul(tasks_of(spec)))
         });
         of_service.collect()
     }
@@ -117,11 +120,12 @@ pub(super) fn place(
         false => snapshot.bytes,
     };
     let mut groups = groups(copy);
-    groups.sort_by_cached_key(|group| std::cmp::Reverse(group.memory(production, free).into_values().sum::<u64>()));
+    groups
+        .sort_by_cached_key(|group| std::cmp::Reverse(group.memory(production, copy, free).into_values().sum::<u64>()));
     let (mut left, mut destinations) = (free.nodes.clone(), Destinations::new(view));
     let mut nodes = BTreeSet::new();
     for group in groups {
-        let memory_by_service = group.memory(production, free);
+        let memory_by_service = group.memory(production, copy, free);
         let memory = memory_by_service.values().copied().fold(0, u64::saturating_add);
         let disk = group.volumes.iter().filter_map(|name| volumes.get(name)).map(size_of).fold(0, u64::saturating_add);
         let has_memory = |id: &NodeId| {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Failure, Revision};
 use crate::error::{Invalid, invalid};
 use crate::schedule::Schedule;
-use crate::{Labels, NodeId, Timestamp};
+use crate::{Labels, NodeId, TaskId, Timestamp};
 
 pub const TRY_LABEL: &str = "skep.try";
 /// Limit of a backup check's command, with all its words.
@@ -65,7 +65,7 @@ impl SealedCopy {
     }
 }
 
-/// The owner's command that must succeed in a backup check. It runs in a new container of a service, as in `skep run`.
+/// The owner's command that must succeed in a backup check. It runs in a container of the copy, as in `skep exec`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CheckCommand {
@@ -88,6 +88,8 @@ pub struct CopyProgress {
     pub data_from: Option<Timestamp>,
     /// Sentences about the ways in which the copy differs from production.
     pub notes: Vec<String>,
+    /// The end of what a backup check's command has printed, with secrets masked.
+    pub output: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +106,10 @@ pub enum CopyStage {
     Starting,
     /// The copy gets the new release.
     Releasing,
-    RunningCommand,
+    /// The leader runs a backup check's command in the container of this task.
+    RunningCommand(TaskId),
+    /// It has the reason if the command has failed.
+    CommandEnded(Option<String>),
     Ended(CopyEnd),
 }
 

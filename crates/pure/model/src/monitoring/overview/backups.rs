@@ -176,6 +176,8 @@ pub struct BackupCheckRow {
     pub summary: String,
     /// Sentences about the ways in which the last check's copy differed from production.
     pub notes: Vec<String>,
+    /// The last lines that the last check's command has printed. Only the route of a single stack fills them in.
+    pub output: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

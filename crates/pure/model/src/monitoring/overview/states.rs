@@ -44,6 +44,7 @@ open_enum! {
         Stopping = "stopping",
         Superseded = "superseded",
         Template = "template",
+        TryFailed = "try failed",
         Unchanged = "unchanged",
         Unconfirmed = "unconfirmed",
         Unhealthy = "unhealthy",

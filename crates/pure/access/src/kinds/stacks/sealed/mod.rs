@@ -11,17 +11,14 @@ mod services;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::STACK_LABEL;
 use skep_model::data::backup::Restoration;
 use skep_model::deploys::automation::cron::is_one_off;
 use skep_model::deploys::stack::sealed::{CheckCommand, TRY_LABEL, TryLabel};
 use skep_model::deploys::stack::{Content, Gate, StackService};
 use skep_model::networking::network::Network;
-use skep_model::services::service::ServiceSpec;
 use skep_store::View;
 
 use self::data::Source;
-use super::one_off::without_identity;
 use super::present::Present;
 
 /// The copy's name has this much of production's, so that the names of its services stay within their limit.
@@ -37,6 +34,8 @@ pub struct SealedStack {
     pub release: Option<Content>,
     /// Sentences about the ways in which the copy differs from production.
     pub notes: BTreeSet<String>,
+    /// The memory that a task reserves in production, by the service's name in the copy. The copy reserves none.
+    pub reserved_memory: BTreeMap<String, u64>,
     /// The copy's network for each of production's, by the id of production's.
     networks: BTreeMap<String, Network>,
     /// The volumes that get production's data, by their names in the copy.
@@ -108,6 +107,8 @@ impl Sealer<'_> {
             let name = entry.spec.short_name();
             format!("{name} {obstacle}. The label {TRY_LABEL}=skip leaves a service out of sealed copies")
         })?;
+        let reserved = entry.spec.task.resources.as_ref().and_then(|resources| resources.reservations);
+        self.copy.reserved_memory.insert(spec.name.clone(), reserved.unwrap_or_default().memory_bytes.unsigned_abs());
         let gates = entry.gates.iter().map(|gate| Gate { service: self.renamed(&gate.service), ..gate.clone() });
         let sealed = StackService { spec, gates: gates.collect(), declared_labels: BTreeMap::new(), ..entry.clone() };
         content.services.insert(sealed.spec.name.clone(), sealed);
@@ -139,29 +140,12 @@ impl SealedStack {
         self.sources.iter().map(|(name, source)| Ok((name.clone(), source.restoration(view)?))).collect()
     }
 
-    /// Returns the job that runs a backup check's command, in a container like those of the service that it names.
-    pub fn job_of(&self, command: &CheckCommand) -> Result<ServiceSpec, String> {
-        let specs = || self.present.services.values().map(|entry| &entry.spec);
-        let service = specs().find(|spec| spec.short_name() == command.service).ok_or_else(|| {
-            let names = Vec::from_iter(specs().map(ServiceSpec::short_name)).join(", ");
-            format!(
-                "the command's service {:.100} is not in the copy, which has no jobs: use one of {names}",
-                command.service
-            )
-        })?;
-        Ok(check_job(service, command))
+    /// Refuses a backup check's command whose service does not run on the copy.
+    fn check_service_of(&self, command: &CheckCommand) -> Result<(), String> {
+        let names = Vec::from_iter(self.present.services.values().map(|entry| entry.spec.short_name()));
+        if names.contains(&command.service.as_str()) {
+            return Ok(());
+        }
+        Err(format!("{:.100} does not run on the copy, so name one of {}", command.service, names.join(", ")))
     }
-}
-
-/// Returns the job that runs a backup check's command. `service` is a service of the sealed copy.
-pub fn check_job(service: &ServiceSpec, command: &CheckCommand) -> ServiceSpec {
-    let stack = service.labels.get(STACK_LABEL).map_or("", String::as_str);
-    let mut job = without_identity(service.clone(), check_job_name(stack));
-    job.task.container.args.clone_from(&command.words);
-    job
-}
-
-/// Returns the name of the job that [`check_job`] makes in this sealed copy.
-pub fn check_job_name(stack: &str) -> String {
-    format!("{stack}_backup-check")
 }

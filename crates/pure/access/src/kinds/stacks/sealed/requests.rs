@@ -126,7 +126,7 @@ pub(crate) fn check_backup(request: &Request<'_>, stack: &str, requested: &Backu
     }
     let command = requested.command.clone().or_else(|| stored.as_ref()?.spec.command.clone().filter(|_| starts_now));
     if let Some(command) = &command {
-        check_words(command).and_then(|()| sealed.job_of(command)).map_err(refuse)?;
+        check_words(command).and_then(|()| sealed.check_service_of(command)).map_err(refuse)?;
     }
     if starts_now {
         return Ok(request.admit_as("stack.check", stack, vec![start(view, stack, command)?]));
