@@ -201,6 +201,15 @@ test("a target is set, and a volume is backed up to it and restored", async () =
   await sees("shop_data", "[aria-label=Data]");
   sh("skep backup now shop_data");
   await sees(/Backed upshop_dataLast backup \d+ \w+ ago/, "[aria-label=Data].good");
+  await pressInMenu("Check the backup of shop");
+  await look("backup-check");
+  await confirm({ Command: "exit 7" });
+  await sees(/Backup check failed.*exit code 7/, "[aria-label=Data].bad");
+  await look("failed-backup-check");
+  await pressInMenu("Check the backup of shop");
+  await confirm();
+  await sees(/Started from its backup \d+ \w+ ago/, "[aria-label=Data].good");
+  await soon("skep stack ls | grep -c -e --try- | sed s/^/count=/", "count=0");
   await open("Backups");
   // The target is in use until the test restore of the swarm's state has ended.
   await soon("skep backup target inspect --format '{{if .SwarmState.TriedAt}}{{json .Job}}{{end}}'", "null");

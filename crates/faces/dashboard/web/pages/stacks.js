@@ -2,7 +2,7 @@
 import { isOperator, mayChange, remove } from "../lib/api.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
-import { services, stacks, swarm } from "../lib/swarm.js";
+import { backupTarget, services, stacks, swarm } from "../lib/swarm.js";
 import { heading, healthBadge, healthCell, link, loading, meta, missing, tabs, trail, when } from "../parts/basics.js";
 import { chore, isStopped } from "../parts/chores.js";
 import { action, reviewButton } from "../parts/dialog.js";
@@ -13,6 +13,7 @@ import { useSiteColumn } from "../parts/sites.js";
 import { table } from "../parts/table.js";
 import { Timeline } from "../parts/timeline.js";
 import { routeTraffic, trafficTable } from "../parts/traffic.js";
+import { backupCheck } from "../stacks/backup-check.js";
 import { OneOffCommand } from "../stacks/command.js";
 import { EditFiles, NewFiles } from "../stacks/editor.js";
 import { followedBranch, GitForm } from "../stacks/git.js";
@@ -135,10 +136,11 @@ function deployTab(stack, view) {
 
 /**
  * A stopped stack's main button is Start, and a running stack's is Redeploy.
- * @type {(stack: StackRow, rollbackTo?: number) => Content}
+ * @type {(stack: StackRow, detail?: StackDetail) => Content}
  */
-function actions(stack, rollbackTo) {
-  const { Name, Revision } = stack;
+function actions(stack, detail) {
+  const { Name, Revision, PreviewOf } = stack;
+  const rollbackTo = detail?.RollbackTo;
   const start = services().some((service) => service.Stack === Name && isStopped(service)) && chore("Start", Name);
   const buttons = [
     isStopped(stack) && start,
@@ -147,6 +149,7 @@ function actions(stack, rollbackTo) {
     rollbackTo ? reviewButton("Roll back", () => reviewRollback(Name, rollbackTo), Name) : null,
     !isStopped(stack) && start,
     !isStopped(stack) && chore("Stop", Name),
+    detail && detail.Volumes.length > 0 && backupTarget() && !PreviewOf && backupCheck(Name, detail),
   ];
   return pageActions(buttons, [removal(Name)]);
 }
@@ -180,7 +183,7 @@ function Stack({ stack, view }) {
   const isToldByRollout = Boolean(progress && (stack.Deploying || stack.DeployFailure));
   return html`
     ${trail(link("#/stacks", "Stacks"))}
-    ${heading(Name, healthBadge(Health), mayDeploy(Name) && actions(stack, data?.RollbackTo))}
+    ${heading(Name, healthBadge(Health), mayDeploy(Name) && actions(stack, data))}
     ${PreviewOf && meta(["A preview of ", link(url`#/stacks/${PreviewOf}/previews`, PreviewOf)])}
     ${!Revision && meta(origin)}
     <${Summary} stack=${stack} detail=${data} hidesReason=${isToldByRollout} isOverview=${isOverview} />

@@ -4,6 +4,7 @@ import { html } from "../lib/html.js";
 import { field } from "../parts/dialog.js";
 import { words } from "./draft.js";
 
+const TRY = "Try the release on a sealed copy first (--try)";
 const PULL = "Look up the newest image of each tag";
 const WRITERS = "After a failure, also roll back services that have written to their volumes";
 const YES = "Move a database's data to its new major version (--yes)";
@@ -28,13 +29,14 @@ export const optionFields = (profiles, more) => html`
         ${more}
         ${field(GIVE_UP, { required: false, placeholder: "separated by commas" })}
       </div>
-      ${[PULL, WRITERS, YES].map((label) => field(label, { type: "checkbox", required: false }))}
+      ${[TRY, PULL, WRITERS, YES].map((label) => field(label, { type: "checkbox", required: false }))}
     </div>
   </details>`;
 
 /** @param {Json} values of the form */
 export function optionQuery(values) {
   const query = new URLSearchParams();
+  if (values[TRY]) query.set("try", "1");
   if (values[PULL]) query.set("pull", "1");
   if (values[YES]) query.set("yes", "1");
   if (values[WRITERS]) query.set("rollback-writers", "1");

@@ -29,6 +29,12 @@ function backupTrigger(detail) {
   return [backupTarget()?.URL, states].join();
 }
 
+/**
+ * Returns a trigger that changes when a backup check begins or ends, because its sealed copy comes or goes then.
+ * @param {StackRow} stack
+ */
+const checkTrigger = (stack) => [...swarm.Stacks.values()].filter((other) => other.PreviewOf === stack.Name).length;
+
 /** @param {string} text */
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
@@ -108,8 +114,9 @@ function LastEdit({ stack }) {
 
 /** @param {{ stack: StackRow, detail?: StackDetail }} props */
 function Data({ stack, detail }) {
+  const trigger = [useStackTrigger(stack), backupTrigger(detail), checkTrigger(stack)].join();
   /** @type {{ data?: BackupStatus, error?: string }} */
-  const { data, error } = useGet("/skep/backup-status", [useStackTrigger(stack), backupTrigger(detail)].join());
+  const { data, error } = useGet("/skep/backup-status", trigger);
   if (!data || !detail) return unknown("Data", error);
   const { rows, unchecked } = dataOfStack(stack.Name, detail, data.Data);
   const noTarget = !backupTarget() && link("#/backups", "The swarm has no backup target.");
@@ -132,7 +139,7 @@ function Data({ stack, detail }) {
   const lastBackup = oldest && ["Last backup ", when(oldest)];
   const check = data.Checks?.find((row) => row.Stack === stack.Name);
   if (check?.Failure) return card("Data", "bad", "Backup check failed", prose(check.Summary), lastBackup);
-  const started = check?.PassedAt && ["Started from its backup ", when(check.PassedAt)];
+  const started = check?.Progress || (check?.PassedAt && ["Started from its backup ", when(check.PassedAt)]);
   const notChecked = unlisted && ["Not checked: ", unlisted];
   return card("Data", tone, answer, firstNames(names), lastBackup, started, note, notChecked);
 }
