@@ -8,10 +8,12 @@ use skep_access::{Consent, Intent, StackRollback};
 use skep_model::deploys::stack::previews::Preview;
 use skep_model::deploys::stack::sealed::SealedCopy;
 use skep_model::deploys::stack::{Outcome, Phase, Stack};
+use skep_model::nodes::disk::NEARLY_FULL_LABEL;
 use skep_model::services::service::ServiceSpec;
 use skep_routes::selection::may_have_routes;
+use skep_store::Change;
 
-use crate::swarm::{STACK, Swarm};
+use crate::swarm::{STACK, Swarm, node_id};
 use crate::website::{FRONT_PAGE, IMAGE, Website};
 
 /// A stack whose service `web` asks for every release to be tried. `more` has further keys of that service.
@@ -147,6 +149,16 @@ fn no_copy_starts_without_room() {
     swarm.used_memory = 58 << 30;
     assert_stopped_by_try(&swarm.deploy(&shop(2, json!({})).to_string()), "of memory for web");
     assert!(swarm.view().sealed_copies().next().is_none());
+}
+
+#[test]
+fn a_nearly_full_disk_is_named_as_the_reason_why_no_copy_starts() {
+    let mut swarm = Swarm::new(1);
+    assert_eq!(swarm.deploy(&shop(1, json!({})).to_string()), Outcome::Deployed);
+    let mut description = swarm.view().node(&node_id(1)).unwrap().description.clone();
+    description.engine_labels.insert(NEARLY_FULL_LABEL.0.into(), NEARLY_FULL_LABEL.1.into());
+    swarm.commit(vec![Change::SetNodeDescription { node_id: node_id(1), description: Box::new(description) }]);
+    assert_stopped_by_try(&swarm.deploy(&shop(2, json!({})).to_string()), "the disk of node1 is nearly full");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use skep_model::data::backup::Restoration;
 use skep_model::data::volume::mounts::of_slot;
 use skep_model::deploys::stack::sealed::{CopyProgress, CopyStage, FreeRoom, NodeRoom, SealedCopy};
 use skep_model::monitoring::usage::Sample;
-use skep_model::nodes::disk::{Mark, Space};
+use skep_model::nodes::disk::{Mark, Space, is_nearly_full};
 use skep_model::resource::Stored;
 use skep_model::services::service::{Mode, Service, ServiceSpec};
 use skep_model::size::format_bytes;
@@ -138,7 +138,12 @@ pub(super) fn place(
         let mut fitting = destinations.ranked(&Vec::from_iter(group.services.iter().map(|service| (service, Some(1)))));
         fitting.retain(|id| left.contains_key(id));
         if fitting.is_empty() {
-            return Err(format!("no active node that answers meets the constraints of {names}"));
+            return Err(match view.nodes().find(|node| is_nearly_full(node)) {
+                Some(full) => {
+                    format!("no node can take {names}: the disk of {} is nearly full", view.node_name(&full.id))
+                }
+                None => format!("no active node that answers meets the constraints of {names}"),
+            });
         }
         fitting.retain(has_memory);
         if fitting.is_empty() {
