@@ -69,6 +69,20 @@ fn a_release_that_does_not_answer_gets_no_visitor_and_is_rolled_back() {
 }
 
 #[test]
+fn a_release_that_keeps_crashing_after_the_monitor_period_and_before_it_serves_does_not_wait_for_the_deadline() {
+    let web = |environment| {
+        let mut web = server(environment);
+        web["deploy"]["labels"] = json!({"skep.http": "http://shop.test"});
+        only(web)
+    };
+    let mut website = deployed(&web(json!({})));
+    let begun = website.swarm.now;
+    assert_rolled_back(&website.deploy(&web(json!({"DELAY": NEVER, "CRASH": "3"}))), "shop_web failed");
+    assert!(website.swarm.now.since(begun) < Duration::from_mins(1));
+    assert_eq!(website.get(FRONT_PAGE), 200);
+}
+
+#[test]
 fn a_wrong_label_is_rolled_back_too() {
     let mut website = deployed(&only(site(json!({}))));
     for (label, value, cause) in

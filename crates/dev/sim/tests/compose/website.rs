@@ -5,6 +5,7 @@
 //!
 //! - `PORTS`: where it listens, instead of [`EXPOSED_PORT`];
 //! - `DELAY`: the seconds until it listens;
+//! - `CRASH`: the seconds after which it fails;
 //! - `EARLY_PORT`: a port on which it listens without that delay;
 //! - `STATUS`: its answer to every request, instead of 200;
 //! - `CART`: its answer to [`CART`] alone;
@@ -20,10 +21,12 @@ use skep_model::monitoring::explain::Listener;
 use skep_model::monitoring::overview::{Health, each};
 use skep_model::monitoring::usage::RequestCounts;
 use skep_model::monitoring::verdict::{HostAnswer, HostQuestion, PageAnswer, is_server_fault};
-use skep_model::services::task::{Task, TaskState};
+use skep_model::services::task::{Task, TaskState, TaskStatus};
+use skep_model::worker::assignment::TaskReport;
 use skep_model::{TaskId, Timestamp};
 use skep_monitor::Metrics;
 use skep_monitor::overview::{Listed, listing};
+use skep_store::Change;
 
 use crate::swarm::{STACK, Swarm};
 
@@ -105,7 +108,7 @@ impl Website {
         let service = self.swarm.view().service_named(&format!("{STACK}_web")).expect("it is deployed");
         let (service_id, mut spec) = (service.id.clone(), Box::new(service.spec.clone()));
         spec.task.force_update += 1;
-        self.swarm.commit(vec![skep_store::Change::SetServiceSpec { service_id, spec }]);
+        self.swarm.commit(vec![Change::SetServiceSpec { service_id, spec }]);
         self.swarm.settle();
     }
 
@@ -124,6 +127,7 @@ impl Website {
         let end = self.swarm.now.plus(time);
         while self.swarm.now < end {
             self.swarm.pass(STEP);
+            self.let_tasks_crash();
             self.let_a_visitor_ask();
             let round = self.checks.step(self.swarm.view(), self.swarm.now);
             for order in round.orders {
@@ -208,6 +212,22 @@ impl Website {
         }
         let of_page = if page == CART { number(task, "CART") } else { None };
         of_page.or(number(task, "STATUS")).or(Some(200))
+    }
+
+    fn let_tasks_crash(&mut self) {
+        let (view, now) = (self.swarm.view(), self.swarm.now);
+        let tasks = view.services().flat_map(|service| view.tasks_of_service(&service.id));
+        let running = tasks.filter(|task| task.status.state == TaskState::Running);
+        let is_due =
+            |task: &Task| number(task, "CRASH").is_some_and(|it| now.since(task.status.at).as_secs() >= it.into());
+        let status = TaskStatus { state: TaskState::Failed, at: now, ..TaskStatus::default() };
+        let crashed = running.filter(|task| is_due(task));
+        let reports =
+            Vec::from_iter(crashed.map(|task| TaskReport { task_id: task.id.clone(), status: status.clone() }));
+        if !reports.is_empty() {
+            self.swarm.commit(vec![Change::SetTaskStatus(reports)]);
+            self.swarm.settle();
+        }
     }
 
     fn let_a_visitor_ask(&mut self) {

@@ -19,6 +19,7 @@ use skep_store::{SlotKey, View};
 
 use super::dependencies::{dependencies_ready_at, may_try_again};
 use super::lookup::service_of;
+use super::proof::proof;
 use crate::census::{
     Gap, NodeSlot, NodeSlots, done_slots, has_ended_early, has_ended_well, has_failed, is_retried, monitor, patience,
     start_allowance,
@@ -29,6 +30,8 @@ use crate::volumes::excused_until;
 /// Attempts for each slot of a service that has no old version to lose. Many programs exit until their database
 /// answers, and count on being restarted.
 const ATTEMPTS_WITHOUT_RISK: usize = 3;
+/// Failures in one slot, after the monitor period, that fail an update whose tasks have not served yet.
+const LATE_FAILURES: usize = 3;
 /// Limit of a task's error in a failure's reason, in characters.
 const QUOTED_ERROR: usize = 500;
 
@@ -193,7 +196,7 @@ impl Watch {
                 reason: format!("{name} {what}"),
             })
         };
-        if let Some(ProofState::Failed { reason, task }) = super::proof::proof(view, service) {
+        if let Some(ProofState::Failed { reason, task }) = proof(view, service) {
             let task = task.as_ref().and_then(|id| view.task(id)).map(Arc::as_ref);
             return fail(task, format!("does not serve its visitors. {}", reason.trim_end_matches('.')));
         }
@@ -265,6 +268,8 @@ impl Watch {
         // An older task may have been rejected for a cause that the deploy has mended, such as an expired login.
         let is_stale = |task: &Task| task.status.state == TaskState::Rejected && task.meta.created_at < self.since;
         let counts = |task: &&&Task| has_failed(service, task) && task.meta.updated_at >= self.since && !is_stale(task);
+        // A slow program can crash after the monitor period, and still before it has answered any request.
+        let is_unproven = !self.is_lenient && matches!(proof(view, service), Some(ProofState::Pending(_)));
         let failed_in = |tasks: &Vec<&'a Task>| {
             let failed = Vec::from_iter(tasks.iter().filter(counts).copied());
             let keeps_failing = |task: &&&Task| {
@@ -281,12 +286,13 @@ impl Watch {
             }
             // A task that is still wanted after its end has not been looked at by the orchestrator yet.
             let is_given_up = !tasks.iter().any(|task| task.is_wanted() || has_ended_well(service, task));
-            let counted =
-                failed.iter().filter(|task| is_early(task) && !is_excused(task, task.meta.updated_at)).count();
+            let unexcused = || failed.iter().filter(|task| !is_excused(task, task.meta.updated_at));
+            let early = unexcused().filter(|task| is_early(task)).count();
+            let never_serves = is_unproven && unexcused().count() >= LATE_FAILURES;
             failed
                 .into_iter()
                 .max_by_key(|task| task.meta.updated_at)
-                .filter(|last| is_given_up || counted >= attempts(last))
+                .filter(|last| is_given_up || never_serves || early >= attempts(last))
         };
         let failed = Vec::from_iter(slots.values().filter_map(failed_in));
         let ratio = failed.len() as f32 / health.wanted.max(1) as f32;
