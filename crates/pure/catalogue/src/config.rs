@@ -100,11 +100,11 @@ fn env_lines(env: &DeValue<'_>) -> Result<Vec<EnvLine>> {
     let mut lines = Vec::new();
     for item in [env].into_iter().chain(items(Some(env))) {
         match item.as_str() {
-            Some(line) => lines.push(line.to_owned()),
-            None => lines.extend(scalars(item).into_iter().map(|(name, value)| format!("{name}={value}"))),
+            Some(line) => lines.push(EnvLine::parse(line)),
+            None => lines.extend(scalars(item).iter().map(|(name, value)| EnvLine::of_table(name, value))),
         }
     }
-    lines.iter().map(|line| EnvLine::parse(line)).collect()
+    lines.into_iter().collect()
 }
 
 fn get<'a, 'i>(table: &'a DeValue<'i>, key: &str) -> Option<&'a DeValue<'i>> {

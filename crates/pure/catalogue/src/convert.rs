@@ -8,12 +8,10 @@ use crate::env_file::{self, EnvLine};
 use crate::generator::Generator;
 use crate::limits::{self, shown};
 use crate::routes::{self, Route, is_host, with_https};
-use crate::values::{Place, STAND_IN_DOMAIN, Section, Values};
+use crate::values::{Place, STAND_IN_DOMAIN, STAND_IN_VALUE, Section, Values};
 use crate::{Result, compose_file, host_access, loading, shell};
 
 const HEADER: &str = "# From a catalogue of templates. Other people wrote this file, and skep has not tested it.\n";
-/// The value of a required variable while the user has not given one. It is valid as a text, a number and a port.
-const STAND_IN_VALUE: &str = "1";
 /// The list of what a template asks of the host, if the template does not load with stand-ins.
 const UNKNOWN_HOST_ACCESS: &str = "possibly anything: the list is known only when its questions are answered";
 /// Names that would make a repository of a folder, or change which files git commits.
@@ -38,8 +36,7 @@ pub(crate) fn convert(
     config.variables.entry("APP_NAME".to_owned()).or_insert_with(|| template.row.name.clone());
     let given_domain = checked_domain(&answers.domain)?;
     let domain = given_domain.as_deref().unwrap_or(STAND_IN_DOMAIN);
-    let mut values = Values::new(&config, domain, generator);
-    values.answers = answers.values.values().cloned().collect();
+    let mut values = Values::new(&config, domain, &answers.values, generator);
     let project = assemble(template, &config, domain, answers, &mut values, generator);
     let mut project = project.map_err(|reason| values.without_secrets(&reason))?;
 
@@ -83,13 +80,13 @@ fn assemble<'a>(
     for (name, _) in hosts.take(limits::ITEMS) {
         compose = with_https(&compose, &format!("${{{name}}}"));
     }
-    let lacks_values = add_answers(&mut env, &compose, answers)?;
+    let mut files = mounted_files(config, values)?;
+    let lacks_values = add_answers(&mut env, &compose, answers, values)?;
     let adapted = compose_file::adapt(&compose, &routes)?;
     let written = compose_file::parse(&adapted)?;
     shell::check(&written)?;
     let mut shell_variables = shell::named_variables(&written);
 
-    let mut files = mounted_files(config, values)?;
     let with_secrets = files.iter().filter(|(_, text)| values.has_secret(text)).map(|(path, _)| path.clone());
     let private_files = [".env".to_owned()].into_iter().chain(with_secrets).collect();
     files.insert(".env".to_owned(), env_file::write(&env)?);
@@ -143,18 +140,27 @@ fn value_of<'a>(env: &'a [EnvLine], wanted: &str) -> Option<&'a str> {
     env.iter().filter_map(EnvLine::variable).find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
-/// Sets the variables that the Compose file requires and the template leaves empty. Returns those without an answer.
-fn add_answers(env: &mut Vec<EnvLine>, compose: &str, answers: &TemplateAnswers) -> Result<BTreeMap<String, String>> {
+/// Sets the variables that the Compose file requires and the template leaves empty. Returns the questions without an
+/// answer: those variables, and the names that the template does not define.
+fn add_answers(
+    env: &mut Vec<EnvLine>,
+    compose: &str,
+    answers: &TemplateAnswers,
+    values: &Values<'_>,
+) -> Result<BTreeMap<String, String>> {
     let mut required = compose_file::required_variables(&compose_file::parse(compose)?);
-    if required.len() > limits::ITEMS {
+    if required.len() + values.undefined.len() > limits::ITEMS {
         return Err(format!("it requires more than {} variables", limits::ITEMS));
     }
     required.retain(|name, _| !name.starts_with("COMPOSE_") && value_of(env, name).is_none_or(str::is_empty));
-    if let Some(name) = answers.values.keys().find(|name| !required.contains_key(*name)) {
+    let is_asked = |name: &String| required.contains_key(name) || values.undefined.contains(name.as_str());
+    if let Some(name) = answers.values.keys().find(|name| !is_asked(name)) {
         return Err(format!("it does not ask for {name}"));
     }
     env.retain(|line| line.variable().is_none_or(|(name, _)| !required.contains_key(name)));
-    let mut lacking = BTreeMap::new();
+    let open = values.undefined.iter().filter(|name| answers.values.get(**name).is_none_or(String::is_empty));
+    let mut lacking =
+        BTreeMap::from_iter(open.map(|name| (shown(name), "the template has no value for it".to_owned())));
     for (name, reason) in required {
         let answer = answers.values.get(&name).filter(|answer| !answer.is_empty());
         if answer.is_none() {

@@ -31,6 +31,11 @@ impl EnvLine {
         Ok(Self::Variable { name: name.to_owned(), value: value.to_owned() })
     }
 
+    /// An entry of a TOML table has no comment inside its value.
+    pub(crate) fn of_table(name: &str, value: &str) -> Result<Self> {
+        Self::parse(&format!("{name}='{}'", unquoted(value.trim()).unwrap_or(value.trim())))
+    }
+
     pub(crate) fn variable(&self) -> Option<(&str, &str)> {
         match self {
             Self::Comment(_) => None,

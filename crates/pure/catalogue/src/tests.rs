@@ -81,7 +81,8 @@ fn a_value_reaches_the_service_as_it_is_and_nothing_comes_from_the_shell() {
     let env = environment(
         r##"[config]
         env = ["# Mail", "", "HASH=$2y$10$HOME", "QUOTED=\"a # b\"", "PORT=25 # usual", "MIXED=it's \"$HOME\" \\n",
-               "LINES=a\nEVIL=b", "SHELL_HOME=${HOME}", "DEFAULT=${LEVEL:-info}", "COMPOSE_FILE=/other", {ON = true}]"##,
+               "LINES=a\nEVIL=b", "SHELL_HOME=${HOME:-}", "DEFAULT=${LEVEL:-info}", "COMPOSE_FILE=/other", {ON = true},
+               {WHOLE = "a # it's"}]"##,
     );
     let wanted = [
         ("HASH", "$2y$10$HOME"),
@@ -92,6 +93,7 @@ fn a_value_reaches_the_service_as_it_is_and_nothing_comes_from_the_shell() {
         ("SHELL_HOME", ""),
         ("DEFAULT", "info"),
         ("ON", "true"),
+        ("WHOLE", "a # it's"),
     ];
     assert_eq!(env, BTreeMap::from(wanted.map(|(name, value)| (name.to_owned(), value.to_owned()))));
     assert!(refusal(WEB, r#"config.env.A = "\u001b[2J""#).contains("control character"));
@@ -165,6 +167,18 @@ fn a_project_has_no_files_until_its_questions_are_answered() {
     assert_eq!(done.urls, ["https://shop.test"]);
     answers.domain = "a.test,b.test".to_owned();
     assert!(answered(compose, &config, &answers).is_err());
+}
+
+#[test]
+fn a_name_that_the_template_does_not_define_is_a_question() {
+    let compose = "services: {web: {image: web, env_file: .env}}";
+    let config = "config.env = ['URL=https://${token}@api.test', 'OPTIONAL=${OPTIONAL}']";
+    let mut answers = TemplateAnswers::default();
+    let open = answered(compose, config, &answers).unwrap();
+    assert!(open.files.is_empty() && open.lacks_values.keys().eq(["token"]));
+    answers.values.insert("token".to_owned(), "a${password}".to_owned());
+    let env = texts(&service(&answered(compose, config, &answers).unwrap(), "web"), "environment");
+    assert_eq!([&env["URL"], &env["OPTIONAL"]], ["https://a${password}@api.test", ""]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Each variable is expanded once, so all its uses get the same secret. Nothing comes from the user's shell.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::Config;
 use crate::generator::Generator;
@@ -10,6 +10,8 @@ use crate::{Result, limits};
 
 /// The domain in a project whose user has not named one.
 pub(crate) const STAND_IN_DOMAIN: &str = "example.com";
+/// The value of a required variable while the user has not given one. It is valid as a text, a number and a port.
+pub(crate) const STAND_IN_VALUE: &str = "1";
 /// Shorter values, such as a port or the answer `host`, are not masked. They would match words of the message itself.
 const MIN_MASKED_BYTES: usize = 6;
 
@@ -22,7 +24,7 @@ pub(crate) enum Section {
 /// The kind of a text, which decides what an unknown `${NAME}` in it means.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// The name is one of the environment, or else an optional setting that is left empty.
+    /// The name is one of the environment, or else the user is asked for it.
     Value,
     /// The name belongs to the file's own language, such as a shell's, and stays.
     File,
@@ -39,7 +41,9 @@ pub(crate) struct Values<'a> {
     open: Vec<Key<'a>>,
     secrets: Vec<String>,
     /// The user's answers, which are masked like the secrets.
-    pub(crate) answers: Vec<String>,
+    answers: &'a BTreeMap<String, String>,
+    /// The names that the template uses without a default, and defines nowhere.
+    pub(crate) undefined: BTreeSet<&'a str>,
     bytes: usize,
     /// A variable has got the user's domain, so further variables get names below it.
     is_domain_taken: bool,
@@ -47,7 +51,12 @@ pub(crate) struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    pub(crate) fn new(config: &'a Config, domain: &'a str, generator: &'a Generator<'a>) -> Self {
+    pub(crate) fn new(
+        config: &'a Config,
+        domain: &'a str,
+        answers: &'a BTreeMap<String, String>,
+        generator: &'a Generator<'a>,
+    ) -> Self {
         let variables =
             config.variables.iter().map(|(name, text)| ((Section::Variables, name.as_str()), text.as_str()));
         let env = config.env.iter().filter_map(|line| line.variable()).map(|(name, text)| ((Section::Env, name), text));
@@ -58,7 +67,8 @@ impl<'a> Values<'a> {
             expanded: BTreeMap::new(),
             open: Vec::new(),
             secrets: Vec::new(),
-            answers: Vec::new(),
+            answers,
+            undefined: BTreeSet::new(),
             bytes: 0,
             is_domain_taken: false,
             uses_domain: false,
@@ -113,7 +123,7 @@ impl<'a> Values<'a> {
     }
 
     pub(crate) fn without_secrets(&self, text: &str) -> String {
-        let masked = self.answers.iter().chain(&self.secrets).filter(|secret| secret.len() >= MIN_MASKED_BYTES);
+        let masked = self.answers.values().chain(&self.secrets).filter(|secret| secret.len() >= MIN_MASKED_BYTES);
         masked.fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
     }
 
@@ -128,6 +138,13 @@ impl<'a> Values<'a> {
         let (name, default) = expression.split_once(":-").unwrap_or((expression, ""));
         if name.is_empty() || !name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_') {
             return Ok(None);
+        }
+        // A variable that names itself, as in `KEY=${KEY}`, is an optional setting.
+        let is_defined = [Section::Variables, Section::Env].iter().any(|it| self.written.contains_key(&(*it, name)));
+        if !is_defined && name == expression {
+            self.undefined.insert(name);
+            let answer = self.answers.get(name).filter(|answer| !answer.is_empty());
+            return Ok(Some(answer.map_or(STAND_IN_VALUE, String::as_str).to_owned()));
         }
         Ok(Some(self.get(Section::Env, name)?.filter(|value| !value.is_empty()).unwrap_or_else(|| default.to_owned())))
     }
