@@ -147,8 +147,12 @@ impl Due {
         };
         let mut body =
             json!({"state": state, "context": format!("{OWN_PREFIX}{stack}"), "description": self.description});
-        let has_running_preview = links.is_preview && self.state == CommitState::Success;
-        let pages = if has_running_preview { [&links.site, &links.dashboard] } else { [&links.dashboard, &links.site] };
+        let pages = match self.state {
+            CommitState::Success if links.is_preview => [&links.site, &links.dashboard],
+            CommitState::Success | CommitState::Pending => [&links.dashboard, &links.site],
+            // The site shows another commit.
+            CommitState::Postponed | CommitState::Failure | CommitState::Cancelled => [&links.dashboard, &None],
+        };
         if let Some(link) = pages.into_iter().flatten().find(|link| link.len() <= MAX_LINK_BYTES) {
             body["target_url"] = link.as_str().into();
         }

@@ -15,6 +15,7 @@ use serde_json::Value;
 use skep_builder::ClassicRequest;
 use skep_image::ByteStream;
 use skep_model::admin::access::Role;
+use skep_model::deploys::stack::forge::COMMIT_VARIABLE;
 use skep_model::deploys::stack::git::DeployOptions;
 use skep_model::text::plain;
 use skep_model::time::in_words;
@@ -141,6 +142,7 @@ fn describe(
     names: &[String],
     pull: bool,
 ) -> Result<(Query, Vec<(String, Part)>), String> {
+    let build = &with_hash(commit, build);
     let upload = Upload::of(build, &|paths| first_text(commit, paths))?;
     let mut query = Query::new();
     for (name, value) in upload.query(build, names, pull) {
@@ -148,6 +150,26 @@ fn describe(
     }
     let parts = upload.parts.into_iter().map(|(name, part)| Ok((name, Part::of(commit, part)?)));
     Ok((query, parts.collect::<Result<_, String>>()?))
+}
+
+/// Gives the commit's hash to a build whose Dockerfile declares the argument for it.
+fn with_hash(commit: &Commit, build: &Build) -> Build {
+    // The build itself reports a Dockerfile that cannot be read.
+    let file = first_text(commit, std::slice::from_ref(&build.dockerfile)).ok().flatten().unwrap_or_default();
+    let file = String::from_utf8_lossy(&file);
+    let mut build = build.clone();
+    let is_declared = file.lines().chain(build.dockerfile_inline.lines()).any(declares_commit_argument);
+    if is_declared && !build.args.contains_key(COMMIT_VARIABLE) {
+        commit.note_use_of_hash();
+        build.args.insert(COMMIT_VARIABLE.to_owned(), commit.hash.clone());
+    }
+    build
+}
+
+fn declares_commit_argument(line: &str) -> bool {
+    let mut words = line.split_whitespace();
+    words.next().is_some_and(|instruction| instruction.eq_ignore_ascii_case("ARG"))
+        && words.any(|word| word.split('=').next() == Some(COMMIT_VARIABLE))
 }
 
 fn logins_header(options: &DeployOptions) -> String {

@@ -11,7 +11,7 @@ use crate::deploy::project::{DEPLOY, Project, has, swarm};
 const COMPOSE: &str = "
 services:
   web:
-    build: {context: ., args: [SKEP_COMMIT]}
+    build: .
     command: /site/busybox httpd -f -p 8080 -h /site
     stop_grace_period: 0s
     labels: {skep.http: 'http://shop.test', skep.http.port: 8080}

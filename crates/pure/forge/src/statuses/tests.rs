@@ -123,6 +123,7 @@ fn a_running_preview_links_to_its_site_and_all_else_to_the_dashboard() {
     let links =
         [link(Success, true, page), link(Pending, true, page), link(Success, false, page), link(Success, false, None)];
     assert_eq!(links, ["site", "page", "page", "site"]);
+    assert_eq!(link(CommitState::Failure, false, None), Value::Null);
 }
 
 #[test]
