@@ -10,7 +10,7 @@ use skep_model::nodes::cluster::{Cluster, LimitedToken};
 use skep_model::nodes::node::Node;
 use skep_model::resource::{Resource, ResourceKey};
 use skep_model::services::service::Service;
-use skep_model::services::task::Task;
+use skep_model::services::task::{Resources, Task};
 use skep_model::{ConfigId, JoinTokenId, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 use crate::address::Addresses;
@@ -313,6 +313,17 @@ impl View {
 
     pub fn tasks_of_node(&self, id: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
         self.by_node.get(id).into_iter().flat_map(Tasks::values)
+    }
+
+    /// Returns the processors and the memory of a node that none of its live tasks reserves.
+    pub fn unreserved(&self, node: &Node) -> Resources {
+        let (nano_cpus, memory_bytes) = (node.description.nano_cpus, node.description.memory_bytes);
+        let reserved = self.tasks_of_node(&node.id).filter(|task| task.is_live()).map(|task| task.spec.reserved());
+        reserved.fold(Resources { nano_cpus, memory_bytes, pids: 0 }, |left, taken| Resources {
+            nano_cpus: left.nano_cpus.saturating_sub(taken.nano_cpus).max(0),
+            memory_bytes: left.memory_bytes.saturating_sub(taken.memory_bytes).max(0),
+            ..left
+        })
     }
 
     /// Returns a value that tells cheaply whether another view has the same tasks on the node.

@@ -72,7 +72,7 @@ fn a_release_that_does_not_answer_gets_no_visitor_and_is_rolled_back() {
 fn a_release_that_keeps_crashing_after_the_monitor_period_and_before_it_serves_does_not_wait_for_the_deadline() {
     let web = |environment| {
         let mut web = server(environment);
-        web["deploy"]["labels"] = json!({"skep.http": "http://shop.test"});
+        web["deploy"] = json!({"labels": {"skep.http": "http://shop.test"}, "update_config": {"order": "stop-first"}});
         only(web)
     };
     let mut website = deployed(&web(json!({})));
@@ -80,6 +80,19 @@ fn a_release_that_keeps_crashing_after_the_monitor_period_and_before_it_serves_d
     assert_rolled_back(&website.deploy(&web(json!({"DELAY": NEVER, "CRASH": "3"}))), "shop_web failed");
     assert!(website.swarm.now.since(begun) < Duration::from_mins(1));
     assert_eq!(website.get(FRONT_PAGE), 200);
+}
+
+#[test]
+fn a_service_whose_reservation_fits_only_once_stops_its_old_task_first() {
+    let web = |version: u8| {
+        let mut web = server(json!({"VERSION": version}));
+        web["deploy"] = json!({"resources": {"reservations": {"memory": "40G"}}});
+        only(web)
+    };
+    let mut website = deployed(&web(1));
+    assert_eq!(website.swarm.plan(&web(1)).revision, 0);
+    assert_eq!(website.deploy(&web(2)), Outcome::Deployed);
+    assert_eq!(website.swarm.plan(&web(2)).revision, 0);
 }
 
 #[test]

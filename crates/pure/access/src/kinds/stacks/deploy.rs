@@ -205,7 +205,7 @@ fn assemble<'a>(
     members::join(requested, &mut content)?;
     let effects = data::check_files(request, present, deployment, &mut content)?;
     let scaled = selection::scale(deployment, &mut content)?;
-    order::choose(requested, &mut content);
+    order::choose(request.view, requested, &mut content);
     for (name, entry) in &mut content.services {
         uploads.warnings.extend(base.services.get(name).into_iter().flat_map(|old| kept_labels::keep(old, entry)));
         let admitted =

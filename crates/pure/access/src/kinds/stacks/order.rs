@@ -2,14 +2,18 @@
 
 use skep_model::deploys::stack::Content;
 use skep_model::deploys::stack::request::StackRequest;
+use skep_model::nodes::node::{Availability, NodeState};
 use skep_model::services::overlap;
-use skep_model::services::service::UpdateOrder;
+use skep_model::services::service::{ServiceSpec, UpdateOrder};
+use skep_model::services::task::Resources;
+use skep_store::View;
+use skep_store::apply::same_template;
 
 /// The specs must be complete, because an image's volumes and a pod's other containers count too.
-pub(super) fn choose(requested: &StackRequest, content: &mut Content) {
+pub(super) fn choose(view: &View, requested: &StackRequest, content: &mut Content) {
     for (name, service) in &requested.services {
         let Some(spec) = content.services.get_mut(name).map(|entry| &mut entry.spec) else { continue };
-        let may_overlap = overlap::overlap_obstacle(spec).is_none();
+        let may_overlap = overlap::overlap_obstacle(spec).is_none() && has_room_for_one_more(view, spec);
         let Some(update) = &mut spec.update else { continue };
         if !service.has_own_order {
             update.order = if may_overlap { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
@@ -21,6 +25,20 @@ pub(super) fn choose(requested: &StackRequest, content: &mut Content) {
             rollback.order = update.order;
         }
     }
+}
+
+/// Whether a new task's reservation fits beside the running tasks. If not, `start-first` would wait for ever.
+fn has_room_for_one_more(view: &View, spec: &ServiceSpec) -> bool {
+    let needed = spec.task.reserved();
+    let Some(live) = view.service_named(&spec.name).filter(|_| needed != Resources::default()) else { return true };
+    // A deploy that replaces no task must not change the service because of the nodes' load.
+    if same_template(&live.spec, spec) {
+        return live.spec.update.is_none_or(|update| update.order == UpdateOrder::StartFirst);
+    }
+    let open =
+        view.nodes().filter(|it| it.status.state == NodeState::Ready && it.spec.availability == Availability::Active);
+    let mut left = open.map(|node| view.unreserved(node));
+    left.any(|left| left.nano_cpus >= needed.nano_cpus && left.memory_bytes >= needed.memory_bytes)
 }
 
 #[cfg(test)]
@@ -40,7 +58,11 @@ mod tests {
         edit(&mut service);
         let mut content = Content::default();
         content.services.insert("web".into(), StackService { spec: service.spec.clone(), ..StackService::default() });
-        choose(&StackRequest { services: [("web".into(), service)].into(), ..StackRequest::default() }, &mut content);
+        choose(
+            &View::default(),
+            &StackRequest { services: [("web".into(), service)].into(), ..StackRequest::default() },
+            &mut content,
+        );
         let spec = &content.services["web"].spec;
         [spec.update, spec.rollback].map(|config| config.unwrap().order)
     }
