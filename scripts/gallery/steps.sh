@@ -107,14 +107,16 @@ preview() {
     skep down --preview copy --yes
 }
 
+wanted_tasks() { docker stack ps --quiet --filter desired-state=running "$STACK" | sort; }
+
 # A broken version gets no further than the sealed copy, so even a writer keeps its task.
 tried_version() {
     local status=0 tasks
-    tasks=$(docker ps --quiet --filter "label=com.docker.stack.namespace=$STACK")
+    tasks=$(wanted_tasks)
     derive broken 'ENTRYPOINT ["false"]'
     deploy --try || status=$?
     [ $status = 3 ] || fail "the try of a broken image has exited with $status"
-    [ "$(docker ps --quiet --filter "label=com.docker.stack.namespace=$STACK")" = "$tasks" ] || fail "a task has changed"
+    [ "$(wanted_tasks)" = "$tasks" ] || fail "a task has changed"
     derive tried 'ENV RELEASE=tried'
     deploy --try
 }
