@@ -30,8 +30,11 @@ pub(crate) fn progress(view: &View, copy: &Stored<'_, SealedCopy>) -> String {
     let rollout = view.get::<Stack>(name).and_then(|stack| stack.status.rollout.as_ref());
     let has_data = rollout.is_some_and(|it| !matches!(it.phase, Phase::Fetching | Phase::Restoring(_)))
         || view.services_of(name).next().is_some();
+    let (production, is_check) = (&copy.spec.production, matches!(copy.spec.purpose, CopyPurpose::BackupCheck(_)));
+    let is_deploying = view.get::<Stack>(production).is_some_and(|stack| stack.spec.is_busy(stack.status));
     match &copy.status.stage {
         CopyStage::Waiting if view.sealed_copies().next().is_some() => "Waiting for another copy to end.".to_owned(),
+        CopyStage::Waiting if is_check && is_deploying => format!("Waiting for the deploy of {production} to end."),
         CopyStage::Waiting => "A sealed copy is being made.".to_owned(),
         CopyStage::BackingUp(_) => "Backing up the present data for a sealed copy.".to_owned(),
         CopyStage::Measuring | CopyStage::Measured(_) => "Looking for room for a sealed copy.".to_owned(),

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use skep_access::{Consent, Intent, StackRollback};
+use skep_access::{Consent, Intent, RegistryAuthFrom, StackRollback};
 use skep_model::deploys::stack::previews::Preview;
 use skep_model::deploys::stack::sealed::SealedCopy;
 use skep_model::deploys::stack::{Outcome, Phase, Stack};
 use skep_model::nodes::disk::NEARLY_FULL_LABEL;
-use skep_model::services::service::ServiceSpec;
+use skep_model::services::service::{Mode, ServiceSpec};
 use skep_routes::selection::may_have_routes;
 use skep_store::Change;
 
@@ -162,13 +162,18 @@ fn a_nearly_full_disk_is_named_as_the_reason_why_no_copy_starts() {
 }
 
 #[test]
-fn a_copy_needs_the_memory_that_its_services_reserve() {
-    let mut compose = shop(1, json!({}));
-    compose["services"]["web"]["deploy"]["resources"] = json!({"reservations": {"memory": "20G"}});
-    let mut swarm = deployed(&compose);
-    swarm.used_memory = 40 << 30;
-    compose["services"]["web"]["environment"]["VERSION"] = json!(2);
-    assert_stopped_by_try(&swarm.deploy(&compose.to_string()), "no node has 20");
+fn a_copy_needs_the_memory_that_its_services_reserve_beside_that_which_production_reserves() {
+    let reserving = |version, replicas| {
+        let mut compose = shop(version, json!({"scale": replicas}));
+        compose["services"]["web"]["deploy"]["resources"] = json!({"reservations": {"memory": "40G"}});
+        compose
+    };
+    let mut swarm = deployed(&reserving(1, 1));
+    swarm.used_memory = 20 << 30;
+    assert_stopped_by_try(&swarm.deploy(&reserving(2, 1).to_string()), "no node has 40");
+    swarm.used_memory = 0;
+    assert_eq!(swarm.deploy(&reserving(2, 2).to_string()), Outcome::Deployed);
+    assert_stopped_by_try(&swarm.deploy(&reserving(3, 2).to_string()), "no node has 40");
 }
 
 #[test]
@@ -180,6 +185,35 @@ fn a_rollback_and_a_change_without_new_tasks_are_not_tried() {
     swarm.write(&Intent::RollBackStack(rollback), false);
     assert_eq!(swarm.finish_deploy(), Outcome::Deployed);
     assert_eq!(Vec::from_iter(swarm.view().all::<SealedCopy>().map(|copy| copy.name)), ["shop@1", "shop@2"]);
+}
+
+#[test]
+fn dockers_api_cannot_take_a_release_past_the_try() {
+    let mut compose = shop(1, json!({}));
+    compose["services"]["worker"] = json!({"image": "busybox"});
+    let mut swarm = deployed(&compose);
+    let mut update = |name: &str, edit: fn(&mut ServiceSpec)| {
+        let service = swarm.view().service_named(name).unwrap();
+        let (version, mut spec) = (service.meta.version, Box::new(service.spec.clone()));
+        edit(&mut spec);
+        let (reference, credentials) = (name.to_owned(), RegistryAuthFrom::default());
+        let intent = Intent::UpdateService { reference, version, spec, credentials, pin_image: false };
+        swarm.try_write(&intent, false).err().map(|denied| format!("{denied:?}"))
+    };
+    for name in ["shop_web", "shop_worker"] {
+        let refusal = update(name, |spec| spec.task.container.env.push("VERSION=2".into())).expect("it is refused");
+        assert!(refusal.contains("skep deploy --no-try"), "{refusal}");
+        assert_eq!(update(name, |spec| spec.task.force_update += 1), None);
+        assert_eq!(update(name, |spec| spec.mode = Mode::Replicated { replicas: 2 }), None);
+    }
+    assert_eq!(update("shop_web", |spec| _ = spec.labels.remove("skep.try")), None);
+    assert_eq!(update("shop_worker", |spec| spec.task.container.env.push("VERSION=2".into())), None);
+
+    let labels = [("skep.try".to_owned(), "always".to_owned())].into();
+    let task = swarm.view().service_named("shop_worker").unwrap().spec.task.clone();
+    let spec = Box::new(ServiceSpec { name: "alone".into(), labels, task, ..ServiceSpec::default() });
+    let refusal = swarm.try_write(&Intent::CreateService { spec, pin_image: false }, false).err().unwrap();
+    assert!(format!("{refusal:?}").contains("only `skep deploy` can try"), "{refusal:?}");
 }
 
 #[test]

@@ -34,8 +34,9 @@ pub fn measured(view: &View, samples: &BTreeMap<NodeId, Sample>) -> Option<Chang
     let copy = awaiting_measurement(view)?;
     let mut free = FreeRoom::default();
     for (node, sample) in samples.iter().filter_map(|(id, sample)| Some((view.node(id)?, sample))) {
+        let unused = node.description.memory_bytes.unsigned_abs().saturating_sub(sample.host.memory as u64);
         let room = NodeRoom {
-            free_memory: node.description.memory_bytes.unsigned_abs().saturating_sub(sample.host.memory as u64),
+            free_memory: unused.min(view.unreserved(node).memory_bytes.unsigned_abs()),
             disk_size: sample.disk_size,
             free_disk: sample.disk_size.saturating_sub(sample.host.disk as u64),
         };
@@ -148,7 +149,9 @@ pub(super) fn place(
         fitting.retain(has_memory);
         if fitting.is_empty() {
             let needed = format_bytes(memory);
-            return Err(format!("no node has {needed} of memory for {names}, beside the tenth that it keeps free"));
+            return Err(format!(
+                "no node has {needed} of memory for {names}, beside what is used or reserved, and a spare tenth"
+            ));
         }
         let Some(node) = fitting.into_iter().filter(has_disk).max_by_key(|id| left[id].free_memory) else {
             return Err(format!(

@@ -2,10 +2,11 @@
 //! nothing (ADR 0061).
 //!
 //! Admission control calls [`seal`] to refuse early a stack that cannot be sealed. The leader calls it again when it
-//! makes the copy. `services` cuts each service off, `data` gives the copy volumes of its own, and [`requests`] admits
-//! the two uses of a copy.
+//! makes the copy. `services` cuts each service off, `data` gives the copy volumes of its own, [`requests`] admits the
+//! two uses of a copy, and [`direct_changes`] refuses the releases that would go past a try.
 
 mod data;
+pub(crate) mod direct_changes;
 pub(crate) mod requests;
 mod services;
 
@@ -107,8 +108,7 @@ impl Sealer<'_> {
             let name = entry.spec.short_name();
             format!("{name} {obstacle}. The label {TRY_LABEL}=skip leaves a service out of sealed copies")
         })?;
-        let reserved = entry.spec.task.resources.as_ref().and_then(|resources| resources.reservations);
-        self.copy.reserved_memory.insert(spec.name.clone(), reserved.unwrap_or_default().memory_bytes.unsigned_abs());
+        self.copy.reserved_memory.insert(spec.name.clone(), entry.spec.task.reserved().memory_bytes.unsigned_abs());
         let gates = entry.gates.iter().map(|gate| Gate { service: self.renamed(&gate.service), ..gate.clone() });
         let sealed = StackService { spec, gates: gates.collect(), declared_labels: BTreeMap::new(), ..entry.clone() };
         content.services.insert(sealed.spec.name.clone(), sealed);

@@ -1,0 +1,45 @@
+//! Refuses a release through Docker's service API in a stack that has the label `skep.try=always`.
+//!
+//! `docker stack deploy` and `docker service update` change one service at a time, so there is no revision to try.
+
+use skep_model::STACK_LABEL;
+use skep_model::deploys::stack::Stack;
+use skep_model::deploys::stack::sealed::{TRY_LABEL, TryLabel};
+use skep_model::services::service::ServiceSpec;
+use skep_store::View;
+use skep_store::apply::same_template;
+
+use crate::denied::{Denied, Result};
+
+fn asks_for_tries(spec: &ServiceSpec) -> bool {
+    TryLabel::read(&spec.labels) == Ok(Some(TryLabel::Always))
+}
+
+/// `present` is `None` for a new service. A restart, a new count of replicas and new labels are no release.
+pub(crate) fn check(view: &View, spec: &ServiceSpec, present: Option<&ServiceSpec>) -> Result<()> {
+    let stack = spec.labels.get(STACK_LABEL).filter(|stack| view.get::<Stack>(stack).is_some());
+    let Some(stack) = stack else {
+        return match asks_for_tries(spec) {
+            true => Err(Denied::BadRequest(format!(
+                "{} has the label {TRY_LABEL}=always, but only `skep deploy` can try a release: deploy it with that \
+                 command, or remove the label",
+                spec.name
+            ))),
+            false => Ok(()),
+        };
+    };
+    let is_release = present.is_none_or(|present| {
+        let mut restarted = present.clone();
+        restarted.task.force_update = spec.task.force_update;
+        !same_template(spec, &restarted)
+    });
+    let others = view.services_of(stack).map(|service| &service.spec).filter(|other| other.name != spec.name);
+    if is_release && view.as_preview(stack).is_none() && others.chain([spec]).any(asks_for_tries) {
+        return Err(Denied::BadRequest(format!(
+            "the label {TRY_LABEL}=always asks to try every release of {stack}, and only `skep deploy` can do that: \
+             change {} with that command. `skep deploy --no-try` skips the try",
+            spec.name
+        )));
+    }
+    Ok(())
+}
