@@ -205,12 +205,15 @@ fn assemble<'a>(
     members::join(requested, &mut content)?;
     let effects = data::check_files(request, present, deployment, &mut content)?;
     let scaled = selection::scale(deployment, &mut content)?;
-    order::choose(request.view, requested, &mut content);
+    order::choose(requested, &mut content);
     for (name, entry) in &mut content.services {
         uploads.warnings.extend(base.services.get(name).into_iter().flat_map(|old| kept_labels::keep(old, entry)));
         let admitted =
             specs::admit(&on_uploaded, present, base.services.get(name).filter(|_| !scaled.contains(name)), entry);
         admitted.map_err(|denied| denied.about("service", name))?;
+        if let Some(service) = requested.services.get(name) {
+            order::fit_reservations(request.view, service, &mut entry.spec);
+        }
         // The mark alone makes no revision of a stack that an earlier release has deployed.
         let is_unmarked = base.services.get(name).is_some_and(|old| !old.has_no_restart && old.spec == entry.spec);
         entry.has_no_restart &= request.view.format() >= Format::THIRD && !is_unmarked;
