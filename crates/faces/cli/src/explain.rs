@@ -88,6 +88,11 @@ async fn several(api: &Api, stack: Option<&str>, format: &Format) -> anyhow::Res
         report.extend(paragraphs(explanation).join(&String::new()).iter().map(indented));
         report.push(Line::text(""));
     }
+    // A commit that was not deployed is a fault of the stack, and of none of its services.
+    let own = each(&overview.stacks).find(|(name, _)| Some(name.as_str()) == stack).map(|(_, row)| &row.health);
+    if let Some(health) = own.filter(|health| health.tone >= Tone::Warning && report.is_empty()) {
+        report.push(Line::new(health.tone, &health.summary, ""));
+    }
     if services.is_empty() {
         report.push(Line::text("No service has a fault. `skep status` also shows the hosts and the backups."));
     }

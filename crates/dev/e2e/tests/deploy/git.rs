@@ -117,6 +117,7 @@ fn a_commit_is_deployed_once_its_image_has_been_pushed() {
     project.edit("compose.yaml", "image: busybox", "image: node1:5000/app");
     let second = commit(&project, "Second");
     shell.soon(&api("/skep/stacks"), "cannot find the image");
+    shell.soon("skep explain -p shop", "cannot find the image");
     shell.sh("docker tag busybox node1:5000/app; docker push node1:5000/app").ok();
     has(&tried(&project, &second), &[r#""Revision":2"#, r#""Error":"""#]);
 }
