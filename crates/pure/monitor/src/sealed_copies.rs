@@ -32,8 +32,13 @@ pub(crate) fn progress(view: &View, copy: &Stored<'_, SealedCopy>) -> String {
         || view.services_of(name).next().is_some();
     let (production, is_check) = (&copy.spec.production, matches!(copy.spec.purpose, CopyPurpose::BackupCheck(_)));
     let is_deploying = view.get::<Stack>(production).is_some_and(|stack| stack.spec.is_busy(stack.status));
+    let is_at_work =
+        |other: &Stored<'_, SealedCopy>| !matches!(other.status.stage, CopyStage::Waiting | CopyStage::Ended(_));
+    let ahead = view.all::<SealedCopy>().find(is_at_work).map(|other| other.spec.production.as_str());
     match &copy.status.stage {
-        CopyStage::Waiting if view.sealed_copies().next().is_some() => "Waiting for another copy to end.".to_owned(),
+        CopyStage::Waiting if let Some(other) = ahead.or(view.sealed_copies().next().map(|(_, of)| of)) => {
+            format!("Waiting for a copy of {other} to end.")
+        }
         CopyStage::Waiting if is_check && is_deploying => format!("Waiting for the deploy of {production} to end."),
         CopyStage::Waiting => "A sealed copy is being made.".to_owned(),
         CopyStage::BackingUp(_) => "Backing up the present data for a sealed copy.".to_owned(),

@@ -206,6 +206,11 @@ fn dockers_api_cannot_take_a_release_past_the_try() {
         assert_eq!(update(name, |spec| spec.task.force_update += 1), None);
         assert_eq!(update(name, |spec| spec.mode = Mode::Replicated { replicas: 2 }), None);
     }
+    let without_label = |spec: &mut ServiceSpec| {
+        spec.labels.remove("skep.try");
+        spec.task.container.env.push("VERSION=2".into());
+    };
+    assert!(update("shop_web", without_label).is_some());
     assert_eq!(update("shop_web", |spec| _ = spec.labels.remove("skep.try")), None);
     assert_eq!(update("shop_worker", |spec| spec.task.container.env.push("VERSION=2".into())), None);
 

@@ -17,7 +17,7 @@ fn asks_for_tries(spec: &ServiceSpec) -> bool {
 
 /// `present` is `None` for a new service. A restart, a new count of replicas and new labels are no release.
 pub(crate) fn check(view: &View, spec: &ServiceSpec, present: Option<&ServiceSpec>) -> Result<()> {
-    let stack = spec.labels.get(STACK_LABEL).filter(|stack| view.get::<Stack>(stack).is_some());
+    let stack = present.unwrap_or(spec).labels.get(STACK_LABEL).filter(|stack| view.get::<Stack>(stack).is_some());
     let Some(stack) = stack else {
         return match asks_for_tries(spec) {
             true => Err(Denied::BadRequest(format!(
@@ -33,8 +33,9 @@ pub(crate) fn check(view: &View, spec: &ServiceSpec, present: Option<&ServiceSpe
         restarted.task.force_update = spec.task.force_update;
         !same_template(spec, &restarted)
     });
-    let others = view.services_of(stack).map(|service| &service.spec).filter(|other| other.name != spec.name);
-    if is_release && view.as_preview(stack).is_none() && others.chain([spec]).any(asks_for_tries) {
+    // The live service counts too: a stack file loses the label if it has it outside `deploy`, as Compose files do.
+    let live = view.services_of(stack).map(|service| &service.spec);
+    if is_release && view.as_preview(stack).is_none() && live.chain([spec]).any(asks_for_tries) {
         return Err(Denied::BadRequest(format!(
             "the label {TRY_LABEL}=always asks to try every release of {stack}, and only `skep deploy` can do that: \
              change {} with that command. `skep deploy --no-try` skips the try",

@@ -56,7 +56,9 @@ pub(super) fn name(swarm: &Comparison<'_>, revision: &Revision, plan: &DataPlan,
         }
         if live.contains(name) || earlier.contains(name) || (is_new_stack && found.stack == stack) {
             left.insert(describe(view, name));
-        } else if of_twins.contains(name) || (is_new_stack && new.iter().any(|new| is_namesake(name, new))) {
+        } else if view.as_preview(&found.stack).is_none()
+            && (of_twins.contains(name) || (is_new_stack && new.iter().any(|new| is_namesake(name, new))))
+        {
             namesakes.insert(describe(view, name));
         }
     }
