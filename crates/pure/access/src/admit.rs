@@ -85,10 +85,11 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         let admitted = stacks::chores::start_updated(view, admitted);
         stacks::edits::note(view, templates::update_users(request, admitted)?)
     };
+    let as_release = |admitted| stacks::sealed::direct_changes::enforce(view, admitted).and_then(as_edit);
     match intent {
-        Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image).and_then(as_edit),
+        Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image).and_then(as_release),
         Intent::UpdateService { reference, version, spec, credentials, pin_image } => {
-            services::update(request, reference, *version, spec, *credentials, *pin_image).and_then(as_edit)
+            services::update(request, reference, *version, spec, *credentials, *pin_image).and_then(as_release)
         }
         Intent::RollBackService { reference, version } => {
             rollbacks::on_request(request, reference, *version).and_then(as_edit)

@@ -25,7 +25,6 @@ use crate::intent::RegistryAuthFrom;
 use crate::kinds::cluster::networks;
 use crate::kinds::recovery::backup_target;
 use crate::kinds::sources::followed_images;
-use crate::kinds::stacks::sealed::direct_changes;
 use crate::operator::{Operator, labelled_objects};
 use crate::ports::reserved_port;
 use crate::request::Request;
@@ -56,7 +55,6 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     resolve(request.view, &mut spec)?;
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, None);
-    direct_changes::check(request.view, &spec, None)?;
     let id = ServiceId::from_bits(request.facts.id);
     let mut pitfalls = pitfalls(request, &spec);
     // Docker's API has no place for news but the warnings.
@@ -114,7 +112,6 @@ pub(crate) fn update(
     // Docker's API has no place for news but the warnings.
     pitfalls.extend(automation::next_runs(request.view, &spec, request.facts.now));
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
-    direct_changes::check(request.view, &spec, Some(present))?;
     pitfalls.extend(crate::kinds::recovery::protections::warn_of_new_image(request.view, service, &spec));
 
     let is_overtaken = pods::is_overtaken_by_templates(service, version);

@@ -6,17 +6,30 @@ use skep_model::STACK_LABEL;
 use skep_model::deploys::stack::Stack;
 use skep_model::deploys::stack::sealed::{TRY_LABEL, TryLabel};
 use skep_model::services::service::ServiceSpec;
-use skep_store::View;
 use skep_store::apply::same_template;
+use skep_store::{Change, View};
 
+use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
+
+/// `admitted` is the creation or the update of a service.
+pub(crate) fn enforce(view: &View, admitted: Admitted) -> Result<Admitted> {
+    for change in &admitted.batch.changes {
+        if let Change::CreateService(service) = change {
+            check(view, &service.spec, None)?;
+        } else if let Change::SetServiceSpec { service_id, spec } = change {
+            check(view, spec, view.service(service_id).map(|present| &present.spec))?;
+        }
+    }
+    Ok(admitted)
+}
 
 fn asks_for_tries(spec: &ServiceSpec) -> bool {
     TryLabel::read(&spec.labels) == Ok(Some(TryLabel::Always))
 }
 
 /// `present` is `None` for a new service. A restart, a new count of replicas and new labels are no release.
-pub(crate) fn check(view: &View, spec: &ServiceSpec, present: Option<&ServiceSpec>) -> Result<()> {
+fn check(view: &View, spec: &ServiceSpec, present: Option<&ServiceSpec>) -> Result<()> {
     let stack = present.unwrap_or(spec).labels.get(STACK_LABEL).filter(|stack| view.get::<Stack>(stack).is_some());
     let Some(stack) = stack else {
         return match asks_for_tries(spec) {
