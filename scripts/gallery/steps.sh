@@ -107,16 +107,20 @@ preview() {
     skep down --preview copy --yes
 }
 
-wanted_tasks() { docker stack ps --quiet --filter desired-state=running "$STACK" | sort; }
+# Prints what a failed try must leave as it is. Replicas without data may move at any time, to spread over the hosts.
+production() {
+    docker service inspect --format '{{json .Spec}} {{json .PreviousSpec}}' "${STACK}_$MAIN"
+    [ -z "$HAS_VOLUMES" ] || docker stack ps --quiet --filter desired-state=running "$STACK" | sort
+}
 
 # A broken version gets no further than the sealed copy, so even a writer keeps its task.
 tried_version() {
-    local status=0 tasks
-    tasks=$(wanted_tasks)
+    local status=0 before
+    before=$(production)
     derive broken 'ENTRYPOINT ["false"]'
     deploy --try || status=$?
     [ $status = 3 ] || fail "the try of a broken image has exited with $status"
-    [ "$(wanted_tasks)" = "$tasks" ] || fail "a task has changed"
+    [ "$(production)" = "$before" ] || fail "the try has changed production"
     derive tried 'ENV RELEASE=tried'
     deploy --try
 }
