@@ -107,15 +107,21 @@ preview() {
     skep down --preview copy --yes
 }
 
-# Prints what a failed try must leave as it is. Replicas without data may move at any time, to spread over the hosts.
+# A deploy may put two replicas on one host. The swarm then moves one of them.
+is_spread() {
+    [ -z "$(docker service ps --filter desired-state=running --format '{{.Node}}' "${STACK}_$MAIN" | sort | uniq -d)" ]
+}
+
+# Prints what a failed try must leave as it is.
 production() {
     docker service inspect --format '{{json .Spec}} {{json .PreviousSpec}}' "${STACK}_$MAIN"
-    [ -z "$HAS_VOLUMES" ] || docker stack ps --quiet --filter desired-state=running "$STACK" | sort
+    docker stack ps --quiet --filter desired-state=running "$STACK" | sort
 }
 
 # A broken version gets no further than the sealed copy, so even a writer keeps its task.
 tried_version() {
     local status=0 before
+    soon is_spread
     before=$(production)
     derive broken 'ENTRYPOINT ["false"]'
     deploy --try || status=$?
