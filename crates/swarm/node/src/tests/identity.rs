@@ -116,10 +116,12 @@ async fn exactly_who_may_make_each_call() {
     let boss = enroll(host, Role::Manager).await;
     let demoted = enroll(host, Role::Manager).await;
     let removed = enroll(host, Role::Manager).await;
-    let soon = Duration::ZERO;
-    let expired = [forged(host, &worker, Role::Worker, None, soon), forged(host, &boss, Role::Manager, None, soon)];
     let was_manager = forged(host, &demoted, Role::Manager, None, HOUR);
     let was_member = forged(host, &removed, Role::Manager, None, HOUR);
+    // A demotion voids only certificates of an earlier second. These two are signed last, so that the wait for their
+    // end also puts the demotion into a later second than `was_manager`.
+    let soon = Duration::ZERO;
+    let expired = [forged(host, &worker, Role::Worker, None, soon), forged(host, &boss, Role::Manager, None, soon)];
     eventually("a second after both were given", 5, || expired.iter().all(|t| t.current().identity.has_expired(now())))
         .await;
     let mut as_worker = manager(host).view().node(&demoted).unwrap().spec.clone();
