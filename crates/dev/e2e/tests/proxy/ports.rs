@@ -63,7 +63,8 @@ fn what_is_not_understood_is_named_and_opens_nothing() {
     swarm.sh(r"printf '\357\273\277ann:%s\r\n' $(openssl passwd -apr1 'a rather long päss:word') | docker secret create -l skep.proxy=file users -").ok();
     swarm.sh(&format!("{login}; docker swarm update --task-history-limit 3")).ok();
     swarm.soon("get -u 'ann:a rather long päss:word' a/admin", "name=admin");
-    swarm.says("skep explain admin", "Nothing is wrong");
+    // The leader renews its verdict on the site a moment after the proxy has the route.
+    swarm.soon("skep explain admin", "Nothing is wrong");
     for (label, error) in [
         ("http=a:80", "the task's port goes into skep.http.port"),
         ("east-west.allow=x", "skep.east-west: a value is required"),
