@@ -140,6 +140,9 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
     } else if let Some(reason) = last.is_dump().then(|| why_not_loadable(view, name)).flatten() {
         row.protection = ProtectionLevel::Failing;
         row.note = format!("Its dump would not come back by itself, because {reason}.");
+    } else if crate::sealed_copies::check_failure(view, &row.stack).is_some() {
+        row.protection = ProtectionLevel::Failing;
+        row.note = format!("Its stack's backup check failed: `skep backup check -p {}` repeats it.", row.stack);
     }
     row
 }

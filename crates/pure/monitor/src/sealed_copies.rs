@@ -125,11 +125,17 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
     (row, failed_task.map(|task| task.id.clone()))
 }
 
+/// Returns the reason why the stack's last backup check has failed. `None` also if the stack is no longer deployed.
+pub(crate) fn check_failure<'a>(view: &'a View, stack: &str) -> Option<&'a str> {
+    view.services_of(stack).next()?;
+    view.get::<BackupCheck>(stack)?.status.failure.as_deref()
+}
+
 /// Returns an alert for each deployed stack whose last backup check has failed.
 pub(crate) fn failed_checks(view: &View) -> Problems {
-    let deployed = view.all::<BackupCheck>().filter(|check| view.services_of(check.name).next().is_some());
-    let failed = deployed.filter_map(|check| {
-        let text = format!("The backup check of stack {} failed: {:.400}", check.name, check.status.failure.as_ref()?);
+    let failed = view.all::<BackupCheck>().filter_map(|check| {
+        let text =
+            format!("The backup check of stack {} failed: {:.400}", check.name, check_failure(view, check.name)?);
         Some((format!("backup-check/{}", check.name), stopped(&text)))
     });
     failed.collect()

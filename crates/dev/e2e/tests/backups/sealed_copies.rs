@@ -70,9 +70,11 @@ fn a_backup_that_restores_but_does_not_start_raises_an_alert_until_one_does() {
     has(&shop.exits(1, "skep backup check"), &["shop_data has no backup"]);
 
     shop.inside("db", "echo damaged >>/data/rows");
-    shop.exits(0, "skep backup now");
+    shop.exits(0, "skep backup policy data --schedule '@every 24h'; skep backup now");
     has(&shop.exits(1, "skep backup check"), &["shop_db failed", "| damaged", "check of shop has failed"]);
     swarm.soon("skep alert ls", "The backup check of stack shop failed");
+    let protection = "skep backup status --format '{{.Name}} is {{.Protection}}'";
+    swarm.says(protection, "shop_data is failing");
 
     shop.inside("db", "sed -i s/damaged/monday/ /data/rows");
     shop.exits(0, "skep backup now");
@@ -81,6 +83,7 @@ fn a_backup_that_restores_but_does_not_start_raises_an_alert_until_one_does() {
     has(&shop.exits(1, "skep backup check migrate true"), &["name one of db, web"]);
     // A database's client connects to its own container by default.
     has(&shop.exits(0, "skep backup check db wget -qO- 127.0.0.1/rows"), &["| monday", "started from its backup"]);
+    swarm.says(protection, "shop_data is protected");
     shop.exits(0, "skep backup check --schedule '@every 2s' web sh -c 'wget -qO- shop_db/rows | grep monday'");
     swarm.soon("skep backup status 2>&1", "Stack shop: It last started from its backup");
     swarm.soon("skep alert ls | grep -c backup-check | sed s/^/count=/", "count=0");
