@@ -78,6 +78,11 @@ impl New {
         match self.print(&Vec::from_iter(matching), &found) {
             0 if found.source.is_empty() => bail!("there is no template {name}{advice}\n{HOW_TO_SET}"),
             0 => bail!("there is no template {name}, and none has these words{advice}"),
+            // With a folder or a domain, the user has asked for a project and not for a search.
+            _ if self.folder.is_none() && self.domain.is_none() => {
+                eprintln!("To write a project from this list, run `skep new NAME`.");
+                Ok(())
+            }
             _ => bail!("no template is called {name}. To write a project from this list, run `skep new NAME`"),
         }
     }

@@ -56,7 +56,8 @@ fn a_template_of_a_catalogue_is_found_asks_for_what_it_lacks_and_answers_on_its_
     has(&catalogue.exits(1, "skep new diary"), &["none has these words"]);
     catalogue.write("blueprints/notes/meta.json", r#"{"description": "A diary"}"#);
     commit(&catalogue, "Second");
-    has(&catalogue.exits(1, "skep new diary"), &["skep new notes", "Other people"]);
+    has(&catalogue.exits(0, "skep new diary"), &["skep new notes", "Other people"]);
+    has(&catalogue.exits(1, "skep new diary --domain notes.test"), &["skep new notes", "no template is called diary"]);
 
     has(&catalogue.exits(1, "skep new notes ../notes"), &["pass --domain", "export SKEP_ANSWER_TOKEN"]);
     has(&catalogue.exits(1, "TOKEN=honey skep new notes ../notes --domain notes.test"), &["unset TOKEN"]);
