@@ -45,7 +45,7 @@ pub struct Status {
 struct Report {
     healthy: bool,
     alerts: BTreeMap<String, String>,
-    /// All sites, and the other services that are not well.
+    /// All sites, and the other services that are stopped or not well.
     services: Vec<Row>,
     hosts: Vec<Row>,
     backups: Vec<Row>,
@@ -90,7 +90,8 @@ impl Report {
         for (_, service) in each(&overview.services) {
             let (urls, tone) =
                 (Vec::from_iter(sites.get(&service.name).into_iter().flatten().cloned()), service.health.tone);
-            if urls.is_empty() && service.ports.is_empty() && tone <= Tone::Good {
+            let is_stopped = service.health.state == HealthState::Stopped;
+            if urls.is_empty() && service.ports.is_empty() && tone <= Tone::Good && !is_stopped {
                 report.other_services += 1;
                 continue;
             }
@@ -213,13 +214,23 @@ mod tests {
 
     use super::*;
 
+    fn service(name: &str, state: &str, tone: Tone) -> (String, Option<ServiceRow>) {
+        let summary = if tone == Tone::Good { "" } else { "It has a reason." };
+        let health = Health { state: state.into(), tone, summary: summary.into() };
+        (name.to_owned(), Some(ServiceRow { name: name.into(), health, ..ServiceRow::default() }))
+    }
+
+    #[test]
+    fn a_stopped_service_is_listed_although_it_is_no_fault() {
+        let mut overview = Overview::default();
+        overview.services.extend([service("db", "running", Tone::Good), service("worker", "stopped", Tone::Idle)]);
+        let report = Report::of(&overview, &BTreeMap::new(), &BackupStatus::default());
+        let text = crate::output::joined(&report.lines(), false);
+        assert!(report.healthy && text.contains("  stopped   worker\n  1 more without a fault"), "{text}");
+    }
+
     #[test]
     fn a_fault_comes_first_and_makes_the_swarm_unhealthy() {
-        let service = |name: &str, state: &str, tone| {
-            let summary = if tone == Tone::Good { "" } else { "It has a reason." };
-            let health = Health { state: state.into(), tone, summary: summary.into() };
-            (name.to_owned(), Some(ServiceRow { name: name.into(), health, ..ServiceRow::default() }))
-        };
         let mut overview = Overview::default();
         overview.services.extend([service("db", "running", Tone::Good), service("site", "running", Tone::Good)]);
         let sites = [("site".to_owned(), ["https://a.test".to_owned()].into())].into();
