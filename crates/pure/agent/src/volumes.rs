@@ -17,7 +17,7 @@ pub mod update;
 use std::collections::BTreeMap;
 
 use skep_model::Labels;
-use skep_model::data::volume::{Duty, HostVolumes, Marker, Origin, VolumeOrder};
+use skep_model::data::volume::{HostVolumes, Marker, OrderKind, Origin, VolumeOrder};
 
 /// A change of the disk, for the volume of the order. Each is atomic and durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,21 +41,21 @@ pub fn next_step(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> Option<
     if standby::must_end(name, order, disk) {
         return Some(Step::EndStandby);
     }
-    let for_duty = match &order.duty {
+    let for_kind = match &order.kind {
         // `replication` takes that folder away, and only then can another copy have its place.
         _ if disk.volumes.get(name).is_some_and(|volume| volume.is_replicated) => None,
 
-        Duty::Keep { epoch, origin: Some(origin), labels, .. } => {
+        OrderKind::Keep { epoch, origin: Some(origin), labels, .. } => {
             settle(name, order.marker(*epoch), origin, labels, disk)
         }
-        Duty::Release { up_to } | Duty::Standby { up_to, .. } => {
+        OrderKind::Release { up_to } | OrderKind::Standby { up_to, .. } => {
             let is_outdated = |marker: &&Marker| marker.id == order.id && marker.epoch <= *up_to;
             disk.marker(name).filter(is_outdated).map(|_| Step::SetAside)
         }
-        Duty::Keep { origin: None, .. } | Duty::Fetch { .. } => None,
+        OrderKind::Keep { origin: None, .. } | OrderKind::Fetch { .. } => None,
     };
     let spent = || disk.set_aside_of(name).map(|(key, _)| key).find(|key| order.discard.contains(*key));
-    for_duty.or_else(|| spent().map(|key| Step::Discard { key: key.clone() }))
+    for_kind.or_else(|| spent().map(|key| Step::Discard { key: key.clone() }))
 }
 
 /// Returns the next step towards a volume with `marker`.
@@ -81,31 +81,33 @@ fn settle(name: &str, marker: Marker, origin: &Origin, labels: &Labels, disk: &H
 /// Whether [`Step::SetAside`] waits until no container runs with the volume. Another copy takes its place, and such a
 /// container would go on writing to the old one.
 pub fn is_replaced(order: &VolumeOrder) -> bool {
-    matches!(order.duty, Duty::Keep { origin: Some(Origin::SetAside(_)), .. })
+    matches!(order.kind, OrderKind::Keep { origin: Some(Origin::SetAside(_)), .. })
 }
 
 /// Returns the records of removed volumes that the leader has acted on, so that the host can drop them.
 pub fn settled_removals(orders: &BTreeMap<String, VolumeOrder>, disk: &HostVolumes) -> Vec<Marker> {
     let is_still_home = |marker: &Marker| {
-        orders.values().any(|order| matches!(order.duty, Duty::Keep { epoch, .. } if order.marker(epoch) == *marker))
+        orders
+            .values()
+            .any(|order| matches!(order.kind, OrderKind::Keep { epoch, .. } if order.marker(epoch) == *marker))
     };
     disk.removed.iter().filter(|marker| !is_still_home(marker)).cloned().collect()
 }
 
 /// Whether [`Step::Create`] takes over an anonymous volume that Compose left. It does not after `forget`.
 pub fn is_first_use(order: &VolumeOrder) -> bool {
-    matches!(order.duty, Duty::Keep { origin: Some(Origin::FirstUse), .. })
+    matches!(order.kind, OrderKind::Keep { origin: Some(Origin::FirstUse), .. })
 }
 
 /// Whether the host has to copy the volume from its home, because the order says so and the copy is not complete.
 pub fn must_fetch(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> bool {
-    matches!(order.duty, Duty::Fetch { epoch, .. } if !disk.has(name, &order.marker(epoch)))
+    matches!(order.kind, OrderKind::Fetch { epoch, .. } if !disk.has(name, &order.marker(epoch)))
 }
 
 /// Checks that a task that follows the volume's home may be created or started here. `found` is the marker that is on
 /// the disk now, beside the data. The error is for the user.
 pub fn may_use(name: &str, order: Option<&VolumeOrder>, found: Option<&Marker>) -> Result<(), String> {
-    let Some(order @ VolumeOrder { duty: Duty::Keep { epoch, origin, .. }, .. }) = order else {
+    let Some(order @ VolumeOrder { kind: OrderKind::Keep { epoch, origin, .. }, .. }) = order else {
         return Err(format!("the data of the volume {name} is on another node"));
     };
     if order.replication.copy.is_some() && (order.is_sealed() || found != Some(&order.marker(*epoch))) {

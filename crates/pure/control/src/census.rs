@@ -14,7 +14,7 @@ mod slots;
 use std::collections::BTreeSet;
 
 use skep_model::NodeId;
-use skep_model::kubernetes::workload::{PodEdit, Remains};
+use skep_model::kubernetes::workload::{Orphans, PodEdit};
 use skep_model::monitoring::verdict::SiteCheck;
 use skep_model::services::service::{Mode, Service};
 use skep_model::services::task::{Task, TaskState};
@@ -86,7 +86,7 @@ pub fn is_released(view: &View, task: &Task) -> bool {
 
 /// False for a service of which only pods have outlived its Kubernetes object.
 pub(crate) fn replaces_pods(service: &Service) -> bool {
-    matches!(service.remains(), None | Some(Remains::Controllers))
+    matches!(service.orphans(), None | Some(Orphans::Controllers))
 }
 
 /// The slots in which a task of the present template has ended well, and no other has followed it.

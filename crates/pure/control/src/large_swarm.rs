@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::data::volume::Duty;
+use skep_model::data::volume::OrderKind;
 use skep_model::nodes::node::{Node, NodeState};
 use skep_model::worker::assignment::AssignmentSet;
 use skep_store::View;
@@ -120,7 +120,7 @@ pub(crate) fn peers(view: &View, node: &Node, set: &AssignmentSet) -> BTreeSet<N
     let cell = cell_of(node).and_then(|cell| neighbours.cells.get(&cell)).into_iter().flatten();
     let with_endpoints = set.endpoints.values().map(|endpoint| &endpoint.node_id);
     let attachments = set.networks.values().flat_map(|network| network.attachments.values());
-    let with_copies = set.volumes.values().flat_map(|order| partners(&order.duty)).flatten();
+    let with_copies = set.volumes.values().flat_map(|order| partners(&order.kind)).flatten();
     let always = neighbours.common.iter().chain(cell).chain([&node.id]);
     always
         .chain(with_endpoints)
@@ -131,13 +131,13 @@ pub(crate) fn peers(view: &View, node: &Node, set: &AssignmentSet) -> BTreeSet<N
 }
 
 /// The nodes that a volume's data goes to or comes from.
-fn partners(duty: &Duty) -> [Option<&NodeId>; 2] {
-    match duty {
-        Duty::Keep { grant, standby, .. } => {
+fn partners(kind: &OrderKind) -> [Option<&NodeId>; 2] {
+    match kind {
+        OrderKind::Keep { grant, standby, .. } => {
             [grant.as_ref().map(|grant| &grant.node), standby.as_ref().map(|standby| &standby.node)]
         }
-        Duty::Fetch { from, .. } => [Some(from), None],
-        Duty::Standby { from, .. } => [from.as_ref(), None],
-        Duty::Release { .. } => [None, None],
+        OrderKind::Fetch { from, .. } => [Some(from), None],
+        OrderKind::Standby { from, .. } => [from.as_ref(), None],
+        OrderKind::Release { .. } => [None, None],
     }
 }

@@ -162,7 +162,7 @@ impl Consensus {
     pub async fn propose_as_leader(&self, term: u64, batch: Batch) -> Result<Applied, ProposeError> {
         self.may_write(batch.needs()).map_err(ProposeError::Refused)?;
         let payload = encode(&batch.in_term(term))?;
-        let is_over = |now: &Leadership| now.current_reign().is_none() || now.term != term;
+        let is_over = |now: &Leadership| now.current_tenure().is_none() || now.term != term;
         let mut leadership = self.leadership();
         tokio::select! {
             biased;
@@ -196,7 +196,7 @@ impl Consensus {
                 return Err(ProposeError::NotLeader { leader: Some(leader) });
             }
             // Nothing was appended, for a reason that passes: this leader was just elected (LeaseExpired) or hands
-            // over, or an election is running. A leader's own proposal waits for as long as its reign lasts.
+            // over, or an election is running. A leader's own proposal waits for as long as its tenure lasts.
             if term.is_none() && Instant::now() >= patience {
                 return Err(ProposeError::NoLeader);
             }
@@ -270,13 +270,13 @@ impl Consensus {
         self.inner.published.record_with(recorder);
     }
 
-    /// Lets a reign outlast the loss of its quorum by `grace`, unless a later term begins. Meanwhile the leader's
+    /// Lets a tenure outlast the loss of its quorum by `grace`, unless a later term begins. Meanwhile the leader's
     /// proposals wait, and it must tell nodes nothing: another manager may lead already. The default is zero.
     pub fn set_quorum_grace(&self, grace: Duration) {
         self.inner.quorum_grace.send_replace(grace);
     }
 
-    /// Returns the current leadership. A leader's loop must start and end with [`Leadership::current_reign`].
+    /// Returns the current leadership. A leader's loop must start and end with [`Leadership::current_tenure`].
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }

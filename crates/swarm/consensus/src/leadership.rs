@@ -31,7 +31,7 @@ pub(crate) async fn watch(
     cancel: CancellationToken,
 ) {
     let (mut metrics, mut answers) = (raft.server_metrics(), raft.data_metrics());
-    let (mut confirmed_term, mut reign) = (None, 0);
+    let (mut confirmed_term, mut tenure) = (None, 0);
     let mut elected_at = Instant::now();
     let mut beat_at = None;
     let mut false_alarms = FalseAlarms::new();
@@ -42,7 +42,7 @@ pub(crate) async fn watch(
                 let node = now.membership_config.membership().get_node(&id)?;
                 Some(Peer { raft_id: id, address: node.addr.clone() })
             });
-            Leadership { term: now.vote.leader_id.term, leader, is_leader: false, awaits_quorum: false, reign }
+            Leadership { term: now.vote.leader_id.term, leader, is_leader: false, awaits_quorum: false, tenure }
         };
         let elected = known.leader.as_ref().is_some_and(|leader| leader.raft_id == raft_id);
         if !elected || confirmed_term != Some(known.term) {
@@ -115,7 +115,7 @@ pub(crate) async fn watch(
             biased;
             () = cancel.cancelled() => break,
             changed = metrics.changed() => if changed.is_err() { break },
-            () = confirm => (confirmed_term, reign) = (Some(known.term), reign + 1),
+            () = confirm => (confirmed_term, tenure) = (Some(known.term), tenure + 1),
             changed = answers.changed(), if awaits_answers || awaits_quorum => if changed.is_err() { break },
             () = tokio::time::sleep_until(look_at.unwrap_or(now)), if look_at.is_some() => {}
         }

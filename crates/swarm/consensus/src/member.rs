@@ -38,15 +38,15 @@ pub struct Leadership {
     /// True if this manager may decide: it leads `term`, a quorum has confirmed it, and every entry in its log is
     /// applied to its view. Becomes false as soon as it loses leadership, or no quorum has answered within the lease.
     pub is_leader: bool,
-    /// True while `is_leader` is false but the reign goes on; see [`crate::Consensus::set_quorum_grace`].
+    /// True while `is_leader` is false but the tenure goes on; see [`crate::Consensus::set_quorum_grace`].
     pub awaits_quorum: bool,
     /// Number of times that this manager began to decide, which may happen repeatedly within a term.
-    pub reign: u64,
+    pub tenure: u64,
 }
 
 impl Leadership {
-    /// Returns the term and the number of this manager's reign, while that lasts.
-    pub fn current_reign(&self) -> Option<(u64, u64)> {
-        (self.is_leader || self.awaits_quorum).then_some((self.term, self.reign))
+    /// Returns the term and the number of this manager's tenure, while that lasts.
+    pub fn current_tenure(&self) -> Option<(u64, u64)> {
+        (self.is_leader || self.awaits_quorum).then_some((self.term, self.tenure))
     }
 }

@@ -109,8 +109,8 @@ impl Heard {
 
 /// The silences of a leader's quorum that have ended without an election.
 ///
-/// A leader that gives its reign up closes all sessions, and their return makes a slow host slower still. So after such
-/// a false alarm it keeps its reign for about as long as its followers now wait. It decides nothing meanwhile.
+/// A leader that gives its tenure up closes all sessions, and their return makes a slow host slower still. So after
+/// such a false alarm it keeps its tenure for about as long as its followers now wait. It decides nothing meanwhile.
 pub(crate) struct FalseAlarms {
     silences: Worst,
     /// The term and the beginning of the present silence.
@@ -134,7 +134,7 @@ impl FalseAlarms {
         }
     }
 
-    /// Returns the time for which the reign outlasts its quorum.
+    /// Returns the time for which the tenure outlasts its quorum.
     pub(crate) fn grace(&self, timing: &Timing, now: Instant) -> Duration {
         (self.silences.lately(now) * 2).saturating_sub(timing.quorum_lost()).min(ELECTION_STRETCH_MAX)
     }

@@ -343,13 +343,13 @@ fn a_leader_that_leads_on_knows_what_it_proposed_before() {
         assert!(matches!(decision.await.unwrap(), Err(ProposeError::TermOver { .. })), "its time is over");
         net.heal();
         let now = leadership.wait_for(|now| now.is_leader).await.unwrap().clone();
-        assert!(now.term == before.term && now.reign > before.reign, "{before:?}, then {now:?}");
+        assert!(now.term == before.term && now.tenure > before.tenure, "{before:?}, then {now:?}");
         assert!(names(one).contains("decided"));
     });
 }
 
 #[test]
-fn a_reign_outlasts_its_quorum_only_for_the_grace() {
+fn a_tenure_outlasts_its_quorum_only_for_the_grace() {
     simulate(async {
         let net = Net::new(1);
         let managers = three(&net).await;
@@ -373,7 +373,7 @@ fn a_reign_outlasts_its_quorum_only_for_the_grace() {
                 tokio::join!(decide("during"), heal)
             });
             assert_eq!([early.is_ok(), late.is_ok()], [goes_on; 2], "{silent_ms} ms: {early:?}, {late:?}");
-            assert_eq!(leadership.borrow().current_reign() == before.current_reign(), goes_on);
+            assert_eq!(leadership.borrow().current_tenure() == before.current_tenure(), goes_on);
             if goes_on {
                 leads(one).await;
             }
@@ -382,7 +382,7 @@ fn a_reign_outlasts_its_quorum_only_for_the_grace() {
 }
 
 #[test]
-fn a_reign_outlasts_a_short_silence_only_after_a_recent_false_alarm() {
+fn a_tenure_outlasts_a_short_silence_only_after_a_recent_false_alarm() {
     simulate(async {
         let net = Net::new(1);
         let managers = three(&net).await;
@@ -396,7 +396,7 @@ fn a_reign_outlasts_a_short_silence_only_after_a_recent_false_alarm() {
             leadership.wait_for(|now| !now.is_leader).await.unwrap();
             tokio::time::sleep(Duration::from_millis(300)).await;
             net.heal();
-            assert_eq!(leads(&managers[0]).await.current_reign() == before.current_reign(), goes_on);
+            assert_eq!(leads(&managers[0]).await.current_tenure() == before.current_tenure(), goes_on);
         }
     });
 }

@@ -84,7 +84,7 @@ pub type MakeLoop = Box<dyn Fn() -> Box<dyn LeaderLoop> + Send + Sync>;
 
 /// One period in which this manager leads.
 #[derive(Clone)]
-pub(crate) struct Reign {
+pub(crate) struct Tenure {
     pub(crate) consensus: Consensus,
     pub(crate) term: u64,
     pub(crate) is_over: CancellationToken,
@@ -93,7 +93,7 @@ pub(crate) struct Reign {
 /// The loops of this host, and how each has fared. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Loops {
-    reign: watch::Sender<Option<Reign>>,
+    tenure: watch::Sender<Option<Tenure>>,
     statuses: Arc<Mutex<BTreeMap<&'static str, LoopStatus>>>,
     /// For tests: the loops that have had their injected panic. `None` if none is wanted.
     injected: Option<Arc<Mutex<BTreeSet<&'static str>>>>,
@@ -105,11 +105,11 @@ impl Loops {
         Self { injected: injects_panics.then(Arc::default), ..Self::default() }
     }
 
-    pub(crate) fn set_reign(&self, reign: Option<Reign>) {
-        if reign.is_none() {
+    pub(crate) fn set_tenure(&self, tenure: Option<Tenure>) {
+        if tenure.is_none() {
             locked(&self.statuses).values_mut().for_each(LoopStatus::stopped);
         }
-        self.reign.send_replace(reign);
+        self.tenure.send_replace(tenure);
     }
 
     /// Returns the loops that have ever run on this host, by name.
@@ -119,28 +119,28 @@ impl Loops {
 
     /// Returns the handle for a loop that has its own waits. If this manager leads, its writes name the present term.
     pub fn handle(&self, name: &'static str) -> LoopHandle {
-        LoopHandle { name, term: self.reign.borrow().as_ref().map(|reign| reign.term), loops: self.clone() }
+        LoopHandle { name, term: self.tenure.borrow().as_ref().map(|tenure| tenure.term), loops: self.clone() }
     }
 
     /// Runs a loop whenever this manager leads. Never returns.
     #[boxed]
     pub async fn drive(&self, spec: LoopSpec, make: MakeLoop) {
-        let mut reigns = self.reign.subscribe();
+        let mut tenures = self.tenure.subscribe();
         loop {
-            let reign = reigns.borrow_and_update().clone();
-            if let Some(reign) = reign {
-                self.drive_in(reign, spec, &make).await;
+            let tenure = tenures.borrow_and_update().clone();
+            if let Some(tenure) = tenure {
+                self.drive_in(tenure, spec, &make).await;
             }
             // It cannot fail while `self` has the sender.
-            let _ = reigns.changed().await;
+            let _ = tenures.changed().await;
         }
     }
 
-    /// Runs a loop until the reign is over.
-    pub(crate) async fn drive_in(&self, reign: Reign, spec: LoopSpec, make: &MakeLoop) {
-        let handle = LoopHandle { name: spec.name, term: Some(reign.term), loops: self.clone() };
-        let start = || handle.take_steps(&reign.consensus, spec, make()).boxed();
-        reign.is_over.run_until_cancelled(handle.supervise(&start)).await;
+    /// Runs a loop until the tenure is over.
+    pub(crate) async fn drive_in(&self, tenure: Tenure, spec: LoopSpec, make: &MakeLoop) {
+        let handle = LoopHandle { name: spec.name, term: Some(tenure.term), loops: self.clone() };
+        let start = || handle.take_steps(&tenure.consensus, spec, make()).boxed();
+        tenure.is_over.run_until_cancelled(handle.supervise(&start)).await;
     }
 }
 

@@ -12,7 +12,7 @@ use skep_cluster::ca::{write_durable, write_private};
 use skep_cluster::message::{Facts, RemoteManager};
 use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;
-use skep_model::data::volume::Duty;
+use skep_model::data::volume::OrderKind;
 use skep_model::worker::assignment::AssignmentSet;
 
 use crate::disk_reserve::{Need, Reserve};
@@ -180,7 +180,7 @@ pub(crate) fn without_secrets(set: &AssignmentSet) -> AssignmentSet {
         }
     }
     for order in set.volumes.values_mut() {
-        if let Duty::Fetch { images, .. } | Duty::Standby { images, .. } = &mut order.duty {
+        if let OrderKind::Fetch { images, .. } | OrderKind::Standby { images, .. } = &mut order.kind {
             images.clear();
         }
         if let Some(copy) = &mut order.replication.copy {

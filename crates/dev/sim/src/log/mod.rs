@@ -106,9 +106,9 @@ pub(crate) trait Log {
     fn view(&self, host: HostId) -> View;
     /// Returns the leader as this manager knows it.
     fn leader(&self, host: HostId) -> Option<HostId>;
-    /// Sets the time for which this manager's reign outlasts its quorum. The model ends every reign at once.
+    /// Sets the time for which this manager's tenure outlasts its quorum. The model ends every tenure at once.
     fn set_quorum_grace(&mut self, _: HostId, _: Duration) {}
-    /// Returns true while its reign goes on without a quorum.
+    /// Returns true while its tenure goes on without a quorum.
     fn awaits_quorum(&self, _: HostId) -> bool {
         false
     }

@@ -166,7 +166,7 @@ async fn live(link: Link, host: HostId, config: Config) {
             changed = leadership.changed() => {
                 drain(&link, host, &mut events);
                 let now = leadership.borrow_and_update().clone();
-                let leads = now.current_reign();
+                let leads = now.current_tenure();
                 if led != leads {
                     if let Some((term, _)) = led {
                         link.tell(LogEvent::Leads { host, term, leads: false });

@@ -103,14 +103,14 @@ impl World {
     }
 
     /// Does what is due: answers heartbeats and checks for silent nodes.
-    pub(crate) fn check_nodes(&mut self, host: HostId, reign: u64) {
-        if self.leader(host).is_none_or(|l| l.reign != reign) {
+    pub(crate) fn check_nodes(&mut self, host: HostId, tenure: u64) {
+        if self.leader(host).is_none_or(|l| l.tenure != tenure) {
             return;
         }
         let (view, times) = (self.log.view(host), self.times(host));
         self.log.set_quorum_grace(host, large_swarm::quorum_grace(&view));
         if self.log.awaits_quorum(host) {
-            return self.after(CHECK_PERIOD, Event::CheckNodes { host, reign });
+            return self.after(CHECK_PERIOD, Event::CheckNodes { host, tenure });
         }
         let Some(leader) = self.leader(host) else { return };
         let answers = leader.sessions.answers(times.0).into_iter();
@@ -123,7 +123,7 @@ impl World {
             self.look(host, &view, times);
         }
         self.dispatch(host);
-        self.after(CHECK_PERIOD, Event::CheckNodes { host, reign });
+        self.after(CHECK_PERIOD, Event::CheckNodes { host, tenure });
     }
 
     fn look(&mut self, host: HostId, view: &View, times: (Duration, Timestamp)) {

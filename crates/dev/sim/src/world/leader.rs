@@ -23,7 +23,7 @@ pub(crate) type Input = skep_control::Input<()>;
 pub(crate) struct Leader {
     pub(crate) term: u64,
     /// Number of this leadership among those of all managers, because a manager may lose and regain a term.
-    pub(crate) reign: u64,
+    pub(crate) tenure: u64,
     writer: Writer<()>,
     /// Time since which nobody has set this host's clock, or since the leadership began.
     pub(crate) steady_since: Timestamp,
@@ -37,10 +37,10 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    fn new(term: u64, reign: u64, steady_since: Timestamp, now: Duration) -> Self {
+    fn new(term: u64, tenure: u64, steady_since: Timestamp, now: Duration) -> Self {
         Self {
             term,
-            reign,
+            tenure,
             writer: Writer::new(term),
             steady_since,
             in_flight: None,
@@ -59,13 +59,13 @@ impl World {
     }
 
     pub(crate) fn leadership(&mut self, host: HostId, term: u64, leads: bool) {
-        self.reigns += 1;
-        let (now, reign) = (self.now, self.reigns);
+        self.tenures += 1;
+        let (now, tenure) = (self.now, self.tenures);
         let began = self.hosts[host.0].clock(now);
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
         let old = daemon.leader.take();
         if leads {
-            daemon.leader = Some(Leader::new(term, reign, began, now));
+            daemon.leader = Some(Leader::new(term, tenure, began, now));
             self.tell(Detail::Story, format!("{host} leads term {term}"));
         } else {
             self.tell(Detail::Story, format!("{host} no longer leads"));
@@ -76,8 +76,8 @@ impl World {
         if leads {
             let unknown = membership::unknown(&self.log.view(host), began);
             self.input(host, Input::Changes(unknown));
-            self.check_nodes(host, reign);
-            self.round(host, reign);
+            self.check_nodes(host, tenure);
+            self.round(host, tenure);
         }
     }
 
@@ -101,9 +101,9 @@ impl World {
                 leader.sessions.note_all();
             }
         }
-        let (reign, roles) = (leader.reign, events.is_none_or(membership::changes_roles));
+        let (tenure, roles) = (leader.tenure, events.is_none_or(membership::changes_roles));
         if roles {
-            self.round(host, reign);
+            self.round(host, tenure);
         }
         self.dispatch(host);
         self.lead(host);
@@ -149,15 +149,15 @@ impl World {
         let Some(leader) = self.leader(host) else { return };
         if leader.timer_at.is_none_or(|already| at < already || already <= now) {
             leader.timer_at = Some(at);
-            let reign = leader.reign;
-            self.at(at, Event::Leader { host, reign });
+            let tenure = leader.tenure;
+            self.at(at, Event::Leader { host, tenure });
         }
     }
 
     /// Runs the leader's timer, whatever happened before.
-    pub(crate) fn leader_due(&mut self, host: HostId, reign: u64) {
+    pub(crate) fn leader_due(&mut self, host: HostId, tenure: u64) {
         let now = self.now;
-        let Some(leader) = self.leader(host).filter(|l| l.reign == reign) else { return };
+        let Some(leader) = self.leader(host).filter(|l| l.tenure == tenure) else { return };
         if leader.timer_at.is_some_and(|at| at <= now) {
             leader.timer_at = None;
             leader.writer.due();
@@ -172,8 +172,8 @@ impl World {
         let pause = leader.writer.wrote(is_applied, clock).pause;
         if !pause.is_zero() {
             leader.paused_until = now + pause;
-            let (at, reign) = (leader.paused_until, leader.reign);
-            self.at(at, Event::Leader { host, reign });
+            let (at, tenure) = (leader.paused_until, leader.tenure);
+            self.at(at, Event::Leader { host, tenure });
         }
     }
 

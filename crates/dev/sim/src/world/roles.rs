@@ -62,12 +62,12 @@ pub(crate) fn manager_info(host: HostId, raft_id: u64) -> ManagerInfo {
 
 impl World {
     /// Compares consensus with the nodes' objects, and corrects one difference at a time.
-    pub(crate) fn round(&mut self, host: HostId, reign: u64) {
+    pub(crate) fn round(&mut self, host: HostId, tenure: u64) {
         let (now, view, members) = (self.now, self.log.view(host), self.log.members(host));
-        let Some(leader) = self.leader(host).filter(|l| l.reign == reign) else { return };
+        let Some(leader) = self.leader(host).filter(|l| l.tenure == tenure) else { return };
         if leader.roster.due <= now {
             leader.roster.due = now + RETRY;
-            self.after(RETRY, Event::Round { host, reign });
+            self.after(RETRY, Event::Round { host, tenure });
         }
         let Some(leader) = self.leader(host) else { return };
         if !leader.roster.steps.is_empty() {

@@ -31,7 +31,7 @@ use std::time::Duration;
 use skep_agent::volumes::{Step, is_replaced, next_step, settled_removals};
 use skep_control::dispatch::Heard;
 use skep_model::data::volume::search::{self, SearchOutcome, Searches};
-use skep_model::data::volume::{Duty, HostVolumes, VolumeOrder};
+use skep_model::data::volume::{HostVolumes, OrderKind, VolumeOrder};
 use skep_model::services::service::ServiceSpec;
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
@@ -349,7 +349,7 @@ impl World {
     /// Makes the folders of the host's homes vanish, as when it starts before their disk is mounted.
     pub(crate) fn hide_volumes(&mut self, host: HostId) {
         let orders = self.volumes.keepers[host.0].orders.iter().flatten();
-        let homes = orders.filter(|(_, order)| matches!(order.duty, Duty::Keep { origin: None, .. }));
+        let homes = orders.filter(|(_, order)| matches!(order.kind, OrderKind::Keep { origin: None, .. }));
         let idle: Vec<String> = homes.map(|(name, _)| name.clone()).filter(|n| !self.is_mounted(host, n)).collect();
         for name in idle {
             self.tell(Detail::Story, format!("{host}: the folder of {name} vanishes"));

@@ -20,7 +20,7 @@ use skep_kube::verbs::{Request, Validation, Verb, decide};
 use skep_kubeapi::catalog;
 use skep_model::admin::settings::KUBERNETES_ENABLED;
 use skep_model::data::volume::search::{SearchOutcome, answer};
-use skep_model::data::volume::{Duty, HostVolumes, LocalVolume};
+use skep_model::data::volume::{HostVolumes, LocalVolume, OrderKind};
 use skep_model::deploys::stack::plan::StackPlan;
 use skep_model::deploys::stack::{Outcome, Stack};
 use skep_model::monitoring::usage::{Sample, Usage};
@@ -312,8 +312,8 @@ impl Swarm {
             if view.get::<HostImages>(name).map(|stored| stored.spec) != Some(&images) {
                 changes.push(view.put(Resource::new(name, images)));
             }
-            let kept = set.volumes.iter().filter_map(|(name, order)| match order.duty {
-                Duty::Keep { epoch, .. } => {
+            let kept = set.volumes.iter().filter_map(|(name, order)| match order.kind {
+                OrderKind::Keep { epoch, .. } => {
                     Some((name.clone(), LocalVolume { marker: Some(order.marker(epoch)), ..LocalVolume::default() }))
                 }
                 _ => None,

@@ -384,7 +384,7 @@ impl PodMachine {
         let containers = Vec::from_iter(known.map(|member| member.report(self.awaited_by(member), is_ending)));
         let mut reports = self.members.iter().zip(&containers).filter(|_| !is_ending);
         let troubled = reports.find(|(_, report)| {
-            report.lack.is_some() || matches!(report.phase, ContainerPhase::Unready | ContainerPhase::Restarting)
+            report.wait_reason.is_some() || matches!(report.phase, ContainerPhase::Unready | ContainerPhase::Restarting)
         });
         let trouble = troubled.map(|(member, report)| format!("{} {}", member.lifecycle.name, report.reason));
         let listens = !self.awaits_ports || self.listening == Progress::Done;

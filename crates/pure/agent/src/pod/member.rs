@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::kubernetes::pod_setup::RunRules;
 use skep_model::services::lifecycle::{ContainerRole, Lifecycle, ProbeKind, WaitUntil};
-use skep_model::services::pod_status::{ContainerPhase, ContainerReport, Lack, RunEnd};
+use skep_model::services::pod_status::{ContainerPhase, ContainerReport, RunEnd, WaitReason};
 use skep_model::services::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task};
 use skep_model::time::in_words;
 
@@ -80,7 +80,7 @@ pub(super) struct Member {
     /// True if the first restart after a good run has no delay, as in Kubernetes.
     restarts_at_once: bool,
     last_end: Option<RunEnd>,
-    lack: Option<Lack>,
+    wait_reason: Option<WaitReason>,
 }
 
 /// State that a restart resets.
@@ -119,7 +119,7 @@ impl Member {
             restart_reason: String::new(),
             restarts_at_once,
             last_end: None,
-            lack: None,
+            wait_reason: None,
         }
     }
 
@@ -129,7 +129,7 @@ impl Member {
             // Runs that this machine has not seen have all ended.
             self.streak += facts.runs - self.facts.runs - 1;
             self.run = Run::default();
-            self.lack = None;
+            self.wait_reason = None;
             self.step = Step::Running;
         }
         self.facts = facts;
@@ -232,12 +232,12 @@ impl Member {
     pub(super) fn record(&mut self, action: Action, outcome: Outcome, now: Timestamp) -> Option<FailedAttempt> {
         match (action, outcome) {
             (Action::Start, Outcome::Barred(cause)) => self.step = Step::Failed(Exit { code: NOT_STARTED, cause }),
-            (Action::Start, Outcome::Lacks(lack)) if self.step == Step::Starting => {
-                self.lack = Some(lack);
+            (Action::Start, Outcome::MustWait(wait_reason)) if self.step == Step::Starting => {
+                self.wait_reason = Some(wait_reason);
                 self.step = Step::Delayed { until: now.plus(LACK_PAUSE) };
             }
             (Action::Start, Outcome::Failed(cause)) if self.step == Step::Starting => {
-                self.lack = None;
+                self.wait_reason = None;
                 self.last_end = Some(run_end(Timestamp::ZERO, now, NOT_STARTED, &cause));
                 let words = format!("could not be started ({cause:.MAX_REASON$})");
                 return Some(self.fail(Exit { code: NOT_STARTED, cause }, now, words));
@@ -279,7 +279,7 @@ impl Member {
 
     /// Whether its first `post_start` hooks are yet to end. A container that cannot start holds no other back.
     pub(super) fn has_first_hooks_ahead(&self) -> bool {
-        let is_untroubled = self.last_end.is_none() && self.lack.is_none() && self.run.fault.is_none();
+        let is_untroubled = self.last_end.is_none() && self.wait_reason.is_none() && self.run.fault.is_none();
         is_untroubled && !self.has_run_hooks()
     }
 
@@ -341,9 +341,10 @@ impl Member {
             }
             _ if is_ending => (ContainerPhase::Stopped, "is not started, because its task ends".to_owned()),
             (Step::Due, Some(name)) => (ContainerPhase::Waiting, format!("waits for {name}")),
-            _ if self.lack.is_some() => {
-                (ContainerPhase::Waiting, format!("waits: {:.MAX_REASON$}", self.lack.as_ref().map_or("", Lack::text)))
-            }
+            _ if self.wait_reason.is_some() => (
+                ContainerPhase::Waiting,
+                format!("waits: {:.MAX_REASON$}", self.wait_reason.as_ref().map_or("", WaitReason::text)),
+            ),
             _ if self.restart_reason.is_empty() => (ContainerPhase::Waiting, "is about to start".to_owned()),
             _ => (ContainerPhase::Restarting, self.restart_reason.clone()),
         };
@@ -356,7 +357,7 @@ impl Member {
             reason,
             has_started: self.has_started(),
             last_end: self.last_end.clone(),
-            lack: self.lack.clone(),
+            wait_reason: self.wait_reason.clone(),
             image_id: self.facts.image_id.clone(),
         }
     }

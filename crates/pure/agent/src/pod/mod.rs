@@ -20,7 +20,7 @@ pub(crate) use machine::PodMachine;
 pub(crate) use member::{backoff, policy_in_place};
 use skep_model::Timestamp;
 use skep_model::services::lifecycle::ProbeKind;
-use skep_model::services::pod_status::Lack;
+use skep_model::services::pod_status::WaitReason;
 
 use crate::observation::{ContainerFacts, Exit, Health, Observation, Started};
 
@@ -122,7 +122,7 @@ pub enum Outcome {
     /// The task may not use its volumes any more, so another start would not help.
     Barred(String),
     /// The container was not started, and waits.
-    Lacks(Lack),
+    MustWait(WaitReason),
     /// A probe met a container that was frozen for a backup.
     Inconclusive,
 }

@@ -54,7 +54,7 @@ impl Prober {
                     self.last_error = error;
                 }
             }
-            Outcome::Inconclusive | Outcome::Lacks(_) => {}
+            Outcome::Inconclusive | Outcome::MustWait(_) => {}
         }
         if self.passes >= probe.successes {
             self.has_passed = Some(true);

@@ -10,7 +10,7 @@ mod tests;
 
 use std::time::Duration;
 
-use skep_model::data::volume::{ArrivalState, Duty, VolumeOrder};
+use skep_model::data::volume::{ArrivalState, OrderKind, VolumeOrder};
 
 use super::pace;
 use super::round::{Failure, Round};
@@ -78,7 +78,7 @@ pub fn is_last_due(order: Option<&VolumeOrder>) -> bool {
     let Some(order) = order else { return false };
     let of_conversion =
         order.replication.copy.is_some() && order.grant().is_some_and(|grant| grant.stop_within.is_some());
-    of_conversion || matches!(order.duty, Duty::Fetch { is_last: true, .. })
+    of_conversion || matches!(order.kind, OrderKind::Fetch { is_last: true, .. })
 }
 
 impl Fetch {

@@ -19,7 +19,7 @@ mod tests;
 use skep_model::data::volume::replication::{
     CopyContent, CopyNote, CopyOrder, CopyRole, DiskState, DrbdDevice, LinkOrder, PairPhase, PeerLink,
 };
-use skep_model::data::volume::{Duty, Marker, VolumeOrder};
+use skep_model::data::volume::{Marker, OrderKind, VolumeOrder};
 use skep_model::{Labels, Timestamp};
 
 /// Everything that the host knows of one copy.
@@ -249,7 +249,7 @@ fn is_blank(copy: &CopyOrder, note: &CopyNote) -> bool {
 
 /// Returns the next step from a writable device to a volume that containers can mount.
 fn serve(order: &VolumeOrder, copy: &CopyOrder, state: &CopyState, device: DrbdDevice) -> Option<Step> {
-    let Duty::Keep { epoch, labels, .. } = &order.duty else { return None };
+    let OrderKind::Keep { epoch, labels, .. } = &order.kind else { return None };
     if is_blank(copy, &state.note) {
         return Some(Step::Format(device.bytes));
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::data::volume::{Duty, HostVolumes, Marker, StandbyGrant, VolumeOrder};
+use skep_model::data::volume::{HostVolumes, Marker, OrderKind, StandbyGrant, VolumeOrder};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// Retries slow down to the time between updates, but that time counts as within these bounds.
@@ -38,7 +38,7 @@ pub struct Attempt {
 /// Whether the host has a standby of the volume that the order does not ask for.
 pub fn must_end(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> bool {
     let is_ordered =
-        |found: &Marker| matches!(order.duty, Duty::Standby { epoch, .. } if order.marker(epoch) == *found);
+        |found: &Marker| matches!(order.kind, OrderKind::Standby { epoch, .. } if order.marker(epoch) == *found);
     disk.standbys.get(name).is_some_and(|standby| !is_ordered(&standby.marker))
 }
 
@@ -46,9 +46,11 @@ pub fn must_end(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> bool {
 /// update of only some would leave copies of different moments.
 pub fn groups(orders: &BTreeMap<String, VolumeOrder>, disk: &HostVolumes) -> BTreeSet<Group> {
     let mut seen = BTreeSet::new();
-    let proposals = orders.iter().filter_map(|(name, order)| match &order.duty {
-        Duty::Standby { from: Some(home), group, .. } if group.contains(name) => Some((home, group)),
-        Duty::Standby { .. } | Duty::Keep { .. } | Duty::Fetch { .. } | Duty::Release { .. } => None,
+    let proposals = orders.iter().filter_map(|(name, order)| match &order.kind {
+        OrderKind::Standby { from: Some(home), group, .. } if group.contains(name) => Some((home, group)),
+        OrderKind::Standby { .. } | OrderKind::Keep { .. } | OrderKind::Fetch { .. } | OrderKind::Release { .. } => {
+            None
+        }
     });
     let distinct = proposals.filter(|proposal| seen.insert(*proposal));
     distinct.filter_map(|(home, names)| agreed_group(home, names, orders, disk)).collect()
@@ -63,7 +65,7 @@ fn agreed_group(
     let mut agreed = Group { home: home.clone(), every: Duration::MAX, volumes: BTreeMap::new() };
     for name in names {
         let order = orders.get(name)?;
-        let Duty::Standby { from, epoch, group, every, .. } = &order.duty else { return None };
+        let OrderKind::Standby { from, epoch, group, every, .. } = &order.kind else { return None };
         if from.as_ref() != Some(home) || group != names || must_end(name, order, disk) {
             return None;
         }
@@ -119,13 +121,13 @@ mod tests {
         Marker { id: VolumeId::from_bits(1), epoch }
     }
 
-    fn order(duty: Duty) -> VolumeOrder {
-        VolumeOrder::new(VolumeId::from_bits(1), duty)
+    fn order(kind: OrderKind) -> VolumeOrder {
+        VolumeOrder::new(VolumeId::from_bits(1), kind)
     }
 
     fn standby(from: Option<NodeId>, group: &[&str], every: Duration) -> VolumeOrder {
         let group = group.iter().map(|name| (*name).to_owned()).collect();
-        order(Duty::Standby { from, epoch: 6, group, every, labels: Labels::new(), images: Vec::new(), up_to: 5 })
+        order(OrderKind::Standby { from, epoch: 6, group, every, labels: Labels::new(), images: Vec::new(), up_to: 5 })
     }
 
     fn named<T, const N: usize>(entries: [(&str, T); N]) -> BTreeMap<String, T> {
@@ -146,7 +148,7 @@ mod tests {
 
         let paused = standby(None, &pair, SECOND);
         let elsewhere = standby(Some(node(2)), &pair, SECOND);
-        for wal in [paused, elsewhere, order(Duty::Release { up_to: 5 })] {
+        for wal in [paused, elsewhere, order(OrderKind::Release { up_to: 5 })] {
             assert_eq!(groups_with(wal, &disk), []);
         }
         let alone = Group { home: node(1), every: SECOND, volumes: named([("wal", marker(6))]) };
@@ -179,7 +181,7 @@ mod tests {
     fn a_home_freezes_only_for_the_node_and_the_epoch_of_every_grant() {
         let keep = |max_pause: Option<Duration>| {
             let standby = max_pause.map(|max_pause| StandbyGrant { node: node(2), epoch: 6, max_pause });
-            order(Duty::Keep { epoch: 5, origin: None, labels: Labels::new(), grant: None, standby })
+            order(OrderKind::Keep { epoch: 5, origin: None, labels: Labels::new(), grant: None, standby })
         };
         let orders = named([("data", keep(Some(9 * SECOND))), ("wal", keep(Some(SECOND))), ("other", keep(None))]);
         let with_data =

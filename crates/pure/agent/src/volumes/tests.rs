@@ -13,12 +13,12 @@ fn marker(epoch: u64) -> Marker {
     Marker { id: VolumeId::from_bits(1), epoch }
 }
 
-fn order(duty: Duty) -> VolumeOrder {
-    VolumeOrder::new(VolumeId::from_bits(1), duty)
+fn order(kind: OrderKind) -> VolumeOrder {
+    VolumeOrder::new(VolumeId::from_bits(1), kind)
 }
 
 fn keep(origin: Option<Origin>) -> VolumeOrder {
-    order(Duty::Keep { epoch: 5, origin, labels: Labels::new(), grant: None, standby: None })
+    order(OrderKind::Keep { epoch: 5, origin, labels: Labels::new(), grant: None, standby: None })
 }
 
 fn disk_with(marker: Option<Marker>) -> HostVolumes {
@@ -61,7 +61,7 @@ fn a_promoted_copy_is_found_before_it_is_set_aside() {
 
 #[test]
 fn a_host_gives_up_only_a_copy_that_the_leader_knows() {
-    let release = order(Duty::Release { up_to: 5 });
+    let release = order(OrderKind::Release { up_to: 5 });
     assert_eq!(next_step("db", &release, &disk_with(Some(marker(5)))), Some(Step::SetAside));
     let of_another_volume = Marker { id: VolumeId::from_bits(2), epoch: 1 };
     for kept in [None, Some(marker(6)), Some(of_another_volume)] {
@@ -70,7 +70,7 @@ fn a_host_gives_up_only_a_copy_that_the_leader_knows() {
 }
 
 fn standby(epoch: u64) -> VolumeOrder {
-    order(Duty::Standby {
+    order(OrderKind::Standby {
         from: None,
         epoch,
         group: BTreeSet::from(["db".to_owned()]),
@@ -90,7 +90,7 @@ fn a_standby_ends_under_any_other_order_and_before_any_other_step() {
     assert_eq!(next_step("files", &standby(4), &disk), None);
     let of_another_volume = VolumeOrder { id: VolumeId::from_bits(2), ..standby(3) };
     let promoted = keep(Some(Origin::SetAside(marker(3).key())));
-    let released = order(Duty::Release { up_to: 1 });
+    let released = order(OrderKind::Release { up_to: 1 });
     for ending in [standby(4), of_another_volume, promoted, released, keep(Some(Origin::Empty))] {
         assert_eq!(next_step("db", &ending, &disk), Some(Step::EndStandby), "{ending:?}");
     }
@@ -125,6 +125,6 @@ fn a_task_starts_only_on_the_copy_with_its_homes_epoch() {
     assert!(may_use("db", None, Some(&marker(5))).is_err());
     let stop_within = Some(Duration::from_secs(1));
     let grant = Some(Grant { node: "n2".parse().unwrap(), epoch: 6, services: BTreeSet::new(), stop_within });
-    let sealed = order(Duty::Keep { epoch: 5, origin: None, labels: Labels::new(), grant, standby: None });
+    let sealed = order(OrderKind::Keep { epoch: 5, origin: None, labels: Labels::new(), grant, standby: None });
     assert!(may_use("db", Some(&sealed), Some(&marker(5))).unwrap_err().contains("being moved"));
 }

@@ -1,7 +1,7 @@
 //! The part of `skep explain` for a service that a Kubernetes object, such as a Deployment, owns. It names that object,
 //! and says what the object's rollout or job waits for.
 
-use skep_model::kubernetes::workload::{JobOutcome, Remains, RolloutPhase, RolloutRules, Workload, WorkloadRules};
+use skep_model::kubernetes::workload::{JobOutcome, Orphans, RolloutPhase, RolloutRules, Workload, WorkloadRules};
 use skep_model::monitoring::explain::{Finding, Topic};
 use skep_model::services::task::{Task, TaskState};
 
@@ -15,8 +15,8 @@ fn arguments(workload: &Workload) -> String {
 }
 
 pub(super) fn owner(workload: &Workload) -> String {
-    if let Some(remains) = workload.remains {
-        let left = if remains == Remains::Controllers { "ReplicaSets or Jobs" } else { "pods" };
+    if let Some(orphans) = workload.orphans {
+        let left = if orphans == Orphans::Controllers { "ReplicaSets or Jobs" } else { "pods" };
         return format!(
             "It has outlived the Kubernetes object {}: create that again, or delete its {left} with kubectl.",
             arguments(workload)
@@ -30,7 +30,7 @@ impl ServiceContext<'_> {
         let Some(progress) = self.view.workload_progress(&self.service.id) else { return };
         let object = arguments(workload);
         match &workload.rules {
-            _ if workload.remains.is_some() => {}
+            _ if workload.orphans.is_some() => {}
 
             WorkloadRules::Lasting(rules) => out.extend(self.rollout(rules, progress.phase, &object)),
             WorkloadRules::Job(_) if self.view.is_scheduled(&self.service.spec) => return,

@@ -7,7 +7,8 @@ use std::time::Duration;
 use skep_model::NodeId;
 use skep_model::data::backup::BackupRun;
 use skep_model::data::volume::{
-    Duty, Grant, Home, HostVolumes, ImagePull, Marker, Origin, Standby, StandbyGrant, Volume, VolumeOrder, VolumeStatus,
+    Grant, Home, HostVolumes, ImagePull, Marker, OrderKind, Origin, Standby, StandbyGrant, Volume, VolumeOrder,
+    VolumeStatus,
 };
 use skep_model::resource::{Resource, Stored};
 use skep_model::services::task::{DEFAULT_STOP_GRACE_PERIOD, Task, TaskState};
@@ -35,7 +36,7 @@ impl<'a> Orders<'a> {
     pub(crate) fn new(view: &'a View) -> Self {
         let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for Stored { name, status, .. } in view.all::<Volume>() {
-            for node in nodes_with_a_duty(status) {
+            for node in nodes_with_an_order(status) {
                 by_node.entry(node).or_default().push(name);
             }
         }
@@ -46,11 +47,11 @@ impl<'a> Orders<'a> {
     pub(crate) fn add(&self, node: &NodeId, set: &mut AssignmentSet) {
         let is_new = |task: &Task| task.is_wanted() && task.status.state == TaskState::Assigned;
         set.tasks.retain(|_, task| !is_new(task) || !claims::has_lost_a_claim(self.view, task));
-        self.add_duties(node, set);
+        self.add_orders(node, set);
         set.tasks.values_mut().for_each(|task| claims::bind(self.view, task));
     }
 
-    fn add_duties(&self, node: &NodeId, set: &mut AssignmentSet) {
+    fn add_orders(&self, node: &NodeId, set: &mut AssignmentSet) {
         let view = self.view;
         let Some(report) = report(view, node) else { return };
         set.searches = search::questions(view);
@@ -73,7 +74,7 @@ impl<'a> Orders<'a> {
     }
 }
 
-fn nodes_with_a_duty(status: &VolumeStatus) -> impl Iterator<Item = &NodeId> {
+fn nodes_with_an_order(status: &VolumeStatus) -> impl Iterator<Item = &NodeId> {
     status.home.node().into_iter().chain(nodes_with_a_copy_to_make(status))
 }
 
@@ -97,7 +98,7 @@ fn is_held_back(view: &View, task: &Task) -> bool {
 
 fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder {
     let Stored { name, spec, status, .. } = volume;
-    let duty = match (&status.home, &status.moving) {
+    let kind = match (&status.home, &status.moving) {
         (Home::Node { node: home, epoch, origin }, moving) if home == node => {
             let of_move = moving.as_ref().map(|moving| (&moving.to, moving.epoch));
             let of_conversion = status.replication.conversion.as_ref().map(|conversion| (node, conversion.epoch));
@@ -118,10 +119,10 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
                 epoch: standby.epoch,
                 max_pause: standby.max_pause,
             });
-            Duty::Keep { epoch: *epoch, origin: origin.clone(), labels: spec.labels.clone(), grant, standby }
+            OrderKind::Keep { epoch: *epoch, origin: origin.clone(), labels: spec.labels.clone(), grant, standby }
         }
         (Home::Node { node: home, .. }, Some(moving)) if moving.to == *node && status.replication.pair.is_none() => {
-            Duty::Fetch {
+            OrderKind::Fetch {
                 from: home.clone(),
                 epoch: moving.epoch,
                 is_last: moving.is_finishing(),
@@ -131,7 +132,7 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
         (_, _) => {
             let up_to = last_outdated_epoch(view, node, &Record::of(volume));
             match status.standby.as_ref().filter(|standby| standby.node == *node) {
-                Some(standby) => Duty::Standby {
+                Some(standby) => OrderKind::Standby {
                     from: standby_source(view, standby).cloned(),
                     epoch: standby.epoch,
                     group: standby_group(view, standby).map(|volume| volume.name.to_owned()).collect(),
@@ -140,13 +141,13 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
                     images: images(view, node, name),
                     up_to,
                 },
-                None => Duty::Release { up_to },
+                None => OrderKind::Release { up_to },
             }
         }
     };
     let due = status.spent.iter().filter(|copy| copy.node == *node && copy.kept_until.is_none());
     let replication = copy_orders::order(node, spec, status, || images(view, node, name));
-    VolumeOrder { id: spec.id.clone(), duty, replication, discard: due.map(|copy| copy.key.clone()).collect() }
+    VolumeOrder { id: spec.id.clone(), kind, replication, discard: due.map(|copy| copy.key.clone()).collect() }
 }
 
 /// The volumes of a standby's group that still have theirs on its node.
@@ -223,5 +224,5 @@ pub(crate) fn nodes_concerned(resource: &Resource) -> Vec<NodeId> {
         return run.status.parts.values().map(|part| part.node.clone()).collect();
     }
     let Some(Stored { status, .. }) = resource.of_kind::<Volume>() else { return Vec::new() };
-    nodes_with_a_duty(status).chain(status.spent.iter().map(|copy| &copy.node)).cloned().collect()
+    nodes_with_an_order(status).chain(status.spent.iter().map(|copy| &copy.node)).cloned().collect()
 }

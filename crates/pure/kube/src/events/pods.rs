@@ -4,7 +4,7 @@ use serde_json::Value;
 use skep_control::volumes::obstacle;
 use skep_model::kubernetes::ObjectName;
 use skep_model::nodes::node::NodeState;
-use skep_model::services::pod_status::{ContainerPhase, Lack};
+use skep_model::services::pod_status::{ContainerPhase, WaitReason};
 use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
 
@@ -34,7 +34,7 @@ pub(super) fn all(view: &View, scope: Scope<'_>) -> Vec<Value> {
 fn of_task(view: &View, pod: &Subject, task: &Task, events: &mut Vec<Value>) {
     let (status, changed_at) = (&task.status, task.meta.updated_at);
     let is_assigned = status.state >= TaskState::Assigned;
-    if !status.error.is_empty() && task.container_reports().all(|(_, report)| report.lack.is_none()) {
+    if !status.error.is_empty() && task.container_reports().all(|(_, report)| report.wait_reason.is_none()) {
         events.push(pod.warning(if is_assigned { "Failed" } else { "FailedScheduling" }, changed_at, &status.error));
     }
     let Some(node) = task.node_id.as_ref().filter(|_| is_assigned).and_then(|id| view.node(id)) else { return };
@@ -70,10 +70,10 @@ fn of_containers(pod: &Subject, task: &Task, events: &mut Vec<Value>) {
             events.push(event);
         }
         let message = format!("Container {name}: {}", report.reason);
-        events.push(match (&report.lack, report.phase) {
+        events.push(match (&report.wait_reason, report.phase) {
             _ if !task.is_live() => continue,
-            (Some(Lack::Setting(text)), _) => pod.warning("Failed", at, &format!("Container {name}: {text}")),
-            (Some(Lack::Files(text)), _) => pod.warning("FailedMount", at, &format!("Container {name}: {text}")),
+            (Some(WaitReason::Setting(text)), _) => pod.warning("Failed", at, &format!("Container {name}: {text}")),
+            (Some(WaitReason::Files(text)), _) => pod.warning("FailedMount", at, &format!("Container {name}: {text}")),
             _ if report.reason.is_empty() => continue,
             (None, ContainerPhase::Starting | ContainerPhase::Unready) => pod.warning("Unhealthy", at, &message),
             (None, ContainerPhase::Restarting) => pod.warning("BackOff", at, &message),

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use serde_json::{Value, json};
 use skep_model::Timestamp;
 use skep_model::services::lifecycle::ContainerRole;
-use skep_model::services::pod_status::{ContainerPhase, ContainerReport, Lack, RunEnd};
+use skep_model::services::pod_status::{ContainerPhase, ContainerReport, RunEnd, WaitReason};
 use skep_model::services::task::{Task, TaskState};
 use skep_model::services::task_error::{NEVER_PULLED, OOM_KILLED, PULL_FAILED};
 
@@ -100,9 +100,9 @@ impl<'a> Container<'a> {
             .any(|lifecycle| matches!(lifecycle.role, ContainerRole::Init | ContainerRole::Sidecar));
         let preparing = if has_init { "PodInitializing" } else { "ContainerCreating" };
         let is_first_failure = task.failures_in_place().is_none_or(|failures| failures.count <= 1);
-        match (&self.report.lack, task.status.state) {
-            (Some(Lack::Setting(text)), _) => ("CreateContainerConfigError", text),
-            (Some(Lack::Files(text)), _) => (preparing, text),
+        match (&self.report.wait_reason, task.status.state) {
+            (Some(WaitReason::Setting(text)), _) => ("CreateContainerConfigError", text),
+            (Some(WaitReason::Files(text)), _) => (preparing, text),
             _ if self.report.phase == ContainerPhase::Restarting => ("CrashLoopBackOff", &self.report.reason),
             _ if is_about_image(NEVER_PULLED) => ("ErrImageNeverPull", error),
             _ if is_about_image(PULL_FAILED) && is_first_failure => ("ErrImagePull", error),

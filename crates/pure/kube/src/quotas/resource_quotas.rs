@@ -125,7 +125,7 @@ fn strays(view: &View, namespace: &str, list: &dyn Fn(&str) -> Vec<Value>) -> Ve
     for service in view.services_of(namespace) {
         let owner = names::workload_of(service);
         let is_orphaned =
-            service.remains().is_some() && list(&owner.resource).iter().all(|object| object.name() != owner.name);
+            service.orphans().is_some() && list(&owner.resource).iter().all(|object| object.name() != owner.name);
         let tasks = view
             .tasks_of_service(&service.id)
             .filter(|task| task.is_live() && (is_orphaned || is_released(view, task)));

@@ -55,9 +55,9 @@ pub fn sweep(
     due.retain(|name| !refused.contains(name));
     let deletions = due.into_iter().filter_map(|name| as_leader(view, now, "delete", name, delete));
     let abandoned = owners::abandoned(view).filter(|name| !refused.contains(name));
-    let spent = workloads::spent_remains(view, &closing).filter(|name| !refused.contains(name));
+    let spent = workloads::spent_orphans(view, &closing).filter(|name| !refused.contains(name));
     let deletions = spent
-        .filter_map(|name| as_leader(view, now, "delete", name, workloads::remove_remains))
+        .filter_map(|name| as_leader(view, now, "delete", name, workloads::remove_orphans))
         .chain(deletions)
         .chain(abandoned.filter_map(|name| as_leader(view, now, "delete", name, owners::collect)));
     let sets = storage::sets_without_claims(view)

@@ -13,7 +13,7 @@ use skep_store::View;
 
 use super::cells::{column, number};
 pub(super) use super::release::TEMPLATE_HASH;
-use super::{release, remains, service};
+use super::{orphans, release, service};
 use crate::fields::Fields;
 use crate::fields::Use::Refused;
 use crate::json::Json;
@@ -84,7 +84,7 @@ pub(super) fn revision(plural: &str, first_uid: Option<&str>, owner: &Value, kep
     let name = format!("{}-{}", owner.name(), kept.hash);
     let seed = format!("{}/{}", first_uid.unwrap_or(owner["metadata"]["uid"].text()), kept.hash);
     let mut object = meta::derived(plural, owner.namespace(), &name, &seed, kept.created_at, index);
-    remains::set_owner(&mut object, owner);
+    orphans::set_owner(&mut object, owner);
     object["metadata"]["annotations"] = json!(kept.annotations);
     object
 }
@@ -97,13 +97,13 @@ pub(super) fn list(
     show: &dyn Fn(&Value, &KeptTemplate, u64) -> Option<Value>,
 ) -> Vec<Value> {
     let mut objects = Vec::new();
-    for service in remains::services(view, owners, scope.namespace) {
+    for service in orphans::services(view, owners, scope.namespace) {
         let name = names::workload_of(service);
         if scope.name.is_some_and(|asked| !asked.starts_with(&name.name)) {
             continue;
         }
         let Some(history) = view.get::<TemplateHistory>(&name.to_string()) else { continue };
-        let Some(owner) = remains::object_of(view, service) else { continue };
+        let Some(owner) = orphans::object_of(view, service) else { continue };
         let in_use = hashes_in_use(view, &name);
         let by_age = (0..).zip(history.spec.templates.iter().rev());
         let shown = by_age.filter(|(age, kept)| *age <= limit(&owner) || in_use.contains(kept.hash.as_str()));
@@ -124,7 +124,7 @@ pub(super) fn delete_replica_set(write: &mut Write<'_>) -> Result<(), Status> {
         let mut rest = history.spec.clone();
         rest.templates.retain(|kept| kept.hash != hash);
         write.change(view.put(Resource::new(history.name, rest).owned_by(history.owner.cloned())));
-    } else if service.remains().is_none() {
+    } else if service.orphans().is_none() {
         return Err(write.forbidden(format!("the Deployment {deployment} uses it: change or delete that")));
     } else if hash != present {
         return Err(write.forbidden(format!("it goes together with {deployment}-{present}: delete that")));

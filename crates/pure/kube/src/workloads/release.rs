@@ -11,14 +11,14 @@ use skep_model::admin::quota::Quota;
 use skep_model::data::volume::mounts::REPLICAS_LABEL;
 use skep_model::deploys::automation::AutomationRecord;
 use skep_model::kubernetes::ObjectName;
-use skep_model::kubernetes::workload::{PodEdit, Remains, WorkloadProgress};
+use skep_model::kubernetes::workload::{Orphans, PodEdit, WorkloadProgress};
 use skep_model::services::pod::JOB_NAME_LABELS;
 use skep_model::services::service::Service;
 use skep_model::services::storage::written_by;
 use skep_model::services::task::{Task, TaskState};
 use skep_store::{Change, Format, View};
 
-use super::remains;
+use super::orphans;
 use crate::json::Json;
 use crate::write::Write;
 use crate::{meta, names, selectors};
@@ -33,8 +33,8 @@ pub(super) fn judge(write: &mut Write<'_>, task: &Task, labels: &Labels) -> bool
     let view = write.view;
     let was_released = is_released(view, task);
     let service =
-        view.service(&task.service_id).filter(|service| matches!(service.remains(), None | Some(Remains::Controllers)));
-    let Some(workload) = service.and_then(|service| remains::object_of(view, service)) else { return was_released };
+        view.service(&task.service_id).filter(|service| matches!(service.orphans(), None | Some(Orphans::Controllers)));
+    let Some(workload) = service.and_then(|service| orphans::object_of(view, service)) else { return was_released };
     // A Deployment's ReplicaSet and a CronJob's Job select by one further label.
     let own_key = if task.run_name().is_some() { JOB_NAME_LABELS[0] } else { TEMPLATE_HASH };
     let has_own_label = task.first_pod_labels().get(own_key).is_none_or(|value| labels.get(own_key) == Some(value));
@@ -84,7 +84,7 @@ fn must_be_alone(task: &Task) -> bool {
 /// pods that they do not select, and the others release them.
 pub(super) fn take_over(write: &mut Write<'_>, service: &Service, object: &Value) -> Result<(), Status> {
     let view = write.view;
-    let was_stopped = service.remains() == Some(Remains::ReleasedPods);
+    let was_stopped = service.orphans() == Some(Orphans::ReleasedPods);
     if was_stopped || write.name.resource == "jobs" {
         write.change(view.put_workload_progress(&service.id, WorkloadProgress::default()));
         view.delete::<AutomationRecord>(service.id.as_str()).into_iter().for_each(|removal| write.change(removal));
@@ -118,7 +118,7 @@ pub(super) fn take_over(write: &mut Write<'_>, service: &Service, object: &Value
 pub(super) fn show_controller(view: &View, task: &Task, pod: &mut Value) -> u64 {
     let Some(service) = view.service(&task.service_id) else { return 0 };
     let Some(workload) = &service.spec.workload else { return 0 };
-    if is_released(view, task) || workload.remains == Some(Remains::Pods) {
+    if is_released(view, task) || workload.orphans == Some(Orphans::Pods) {
         pod["metadata"].remove_member("ownerReferences");
     }
     let Some(first_uid) = &workload.first_uid else { return 0 };

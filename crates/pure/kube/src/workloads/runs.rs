@@ -10,7 +10,7 @@ use skep_model::{ServiceId, Timestamp};
 use skep_store::{Format, View};
 
 use super::pod_counts::{PodCounts, add_counts, condition};
-use super::{job_policies, remains};
+use super::{job_policies, orphans};
 use crate::json::Json;
 use crate::kind::Scope;
 use crate::write::Write;
@@ -58,11 +58,11 @@ pub(super) fn job(cron_job: &ObjectName, service: &ServiceId, iteration: u64, st
 
 pub(super) fn list(view: &View, scope: Scope<'_>) -> Vec<Value> {
     let mut objects = Vec::new();
-    for service in remains::services(view, "cronjobs", scope.namespace) {
+    for service in orphans::services(view, "cronjobs", scope.namespace) {
         if scope.name.is_some_and(|asked| !asked.starts_with(&names::workload_of(service).name)) {
             continue;
         }
-        let Some(cron_job) = remains::object_of(view, service) else { continue };
+        let Some(cron_job) = orphans::object_of(view, service) else { continue };
         let tally = PodCounts::of(view, service);
         let records = tally.progress.into_iter().flat_map(|progress| &progress.jobs);
         let shown = records.filter(|record| record.outcome != Some(JobOutcome::Deleted) || record.deleted_at.is_some());
@@ -79,7 +79,7 @@ fn of_run(tally: &PodCounts<'_>, cron_job: &Value, record: &JobRecord) -> Value 
     for key in ["labels", "annotations"].into_iter().filter(|key| template["metadata"][*key].is_object()) {
         object["metadata"][key] = template["metadata"][key].clone();
     }
-    remains::set_owner(&mut object, cron_job);
+    orphans::set_owner(&mut object, cron_job);
     if let Some(time) = record.deleted_at {
         object["metadata"]["deletionTimestamp"] = meta::time(time).into();
     }

@@ -10,12 +10,12 @@ use skep_model::data::volume::mounts::REPLICAS_LABEL;
 use skep_model::data::volume::replication::labels::COPIES_LABEL;
 use skep_model::kubernetes::ObjectName;
 use skep_model::kubernetes::pod_identity::PodNaming;
-use skep_model::kubernetes::workload::{PodCount, Remains, RolloutStrategy, Workload, WorkloadRules};
+use skep_model::kubernetes::workload::{Orphans, PodCount, RolloutStrategy, Workload, WorkloadRules};
 use skep_model::services::service::{Mode, Service, ServiceSpec};
 use skep_model::{STACK_LABEL, labels};
 use skep_store::View;
 
-use super::{adoption, release, remains};
+use super::{adoption, orphans, release};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect};
 use crate::json::Json;
@@ -58,7 +58,7 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, mut shape: Shape) -
     if let Some(first_uid) = &first_uid {
         release::replace_owner(&mut shape.template, object["metadata"]["uid"].text(), first_uid);
     }
-    if let Some(left) = names::service_of(write.view, &write.name).filter(|service| service.remains().is_some()) {
+    if let Some(left) = names::service_of(write.view, &write.name).filter(|service| service.orphans().is_some()) {
         release::take_over(write, left, object)?;
     }
     crate::quotas::limit_template(write, &mut shape.template)?;
@@ -98,7 +98,7 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, mut shape: Shape) -
 
 /// Stops the pods that the write's present object controls, if it has any.
 pub(crate) fn remove(write: &mut Write<'_>) {
-    if let Some(service) = remains::controlled(write) {
+    if let Some(service) = orphans::controlled(write) {
         stop_members(write, service);
     }
 }
@@ -106,7 +106,7 @@ pub(crate) fn remove(write: &mut Write<'_>) {
 pub(super) fn stop_members(write: &mut Write<'_>, service: &Service) {
     let view = write.view;
     if view.tasks_of_service(&service.id).any(|task| is_released(view, task)) {
-        remains::leave(write, service, Remains::ReleasedPods);
+        orphans::leave(write, service, Orphans::ReleasedPods);
     } else {
         write.remove_service(&service.spec.name);
     }

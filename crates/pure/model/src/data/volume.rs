@@ -27,7 +27,7 @@ pub use self::host::{
     Arrival, ArrivalState, ComposeFolder, HostVolumes, LocalVolume, MAX_REPORTED, ReplacedFiles, SetAsideCopy,
 };
 pub use self::image_pull::ImagePull;
-pub use self::order::{Duty, Grant, VolumeOrder};
+pub use self::order::{Grant, OrderKind, VolumeOrder};
 use self::replication::Replication;
 pub use self::standby::{Failover, Standby, StandbyCopy, StandbyGrant};
 use crate::{Labels, NodeId, Timestamp, VolumeId};

@@ -16,8 +16,8 @@ pub struct Workload {
     /// The present labels of a pod that a user made. They are not in its template, because they replace no task.
     pub pod_labels: Option<Labels>,
     /// `None` until the object is deleted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub remains: Option<Remains>,
+    #[serde(rename = "remains", default, skip_serializing_if = "Option::is_none")]
+    pub orphans: Option<Orphans>,
     /// The uid of the deleted object that made the service. Templates go on naming it, so that they replace no pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_uid: Option<String>,
@@ -31,7 +31,8 @@ pub struct Workload {
 
 /// The part of a workload that outlives its object. A new object of the same name takes the service over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Remains {
+#[serde(rename = "Remains")]
+pub enum Orphans {
     /// A Deployment's ReplicaSets or a CronJob's Jobs, which still replace their pods.
     Controllers,
     /// All pods. None is replaced.

@@ -59,8 +59,8 @@ pub struct ContainerReport {
     pub has_started: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_end: Option<RunEnd>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lack: Option<Lack>,
+    #[serde(rename = "lack", skip_serializing_if = "Option::is_none")]
+    pub wait_reason: Option<WaitReason>,
     /// Only the containers of Kubernetes pods report it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub image_id: String,
@@ -80,16 +80,17 @@ pub struct RunEnd {
     pub message: String,
 }
 
-/// Something without which a container cannot start. It waits for it, which is no failure.
+/// The reason why a container cannot start yet: something that it needs is missing. Waiting is no failure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Lack {
+#[serde(rename = "Lack")]
+pub enum WaitReason {
     /// A value for its variables or a user other than root, in Kubernetes' words.
     Setting(String),
     /// The content of a volume.
     Files(String),
 }
 
-impl Lack {
+impl WaitReason {
     pub fn text(&self) -> &str {
         match self {
             Self::Setting(text) | Self::Files(text) => text,

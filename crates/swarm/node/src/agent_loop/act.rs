@@ -117,8 +117,8 @@ impl Act {
                     if supply.has_lost_image(id) {
                         return Some(Outcome::Barred("its image was lost when the host went down".to_owned()));
                     }
-                    if let Err(lack) = supply.prepare_start(order.index, id).await {
-                        return Some(Outcome::Lacks(lack));
+                    if let Err(wait_reason) = supply.prepare_start(order.index, id).await {
+                        return Some(Outcome::MustWait(wait_reason));
                     }
                 }
                 self.start(&own, id).await.map(drop)

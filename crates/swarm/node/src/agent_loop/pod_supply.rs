@@ -14,7 +14,7 @@ use skep_agent::task::TaskEvent;
 use skep_engine::Engine;
 use skep_model::containers::secret::SecretBytes;
 use skep_model::kubernetes::pod_setup::{HostPathType, PullPolicy};
-use skep_model::services::pod_status::Lack;
+use skep_model::services::pod_status::WaitReason;
 use skep_model::services::task::Task;
 use skep_model::services::task_error::{NEVER_PULLED, OVER_DISK_LIMIT, PULL_FAILED};
 use tokio::sync::{mpsc, watch};
@@ -102,16 +102,16 @@ impl PodSupply {
 
     /// Makes again what a reboot has taken, writes the pod's files, and gives the container at `index` the values for
     /// its next start.
-    pub(super) async fn prepare_start(&self, index: usize, container_id: &str) -> Result<(), Lack> {
-        let values = self.values().ok_or_else(|| Lack::Files(NO_MANAGER.to_owned()))?;
-        let record = self.engine.inspect(container_id).map_err(|error| Lack::Files(error.to_string()))?;
+    pub(super) async fn prepare_start(&self, index: usize, container_id: &str) -> Result<(), WaitReason> {
+        let values = self.values().ok_or_else(|| WaitReason::Files(NO_MANAGER.to_owned()))?;
+        let record = self.engine.inspect(container_id).map_err(|error| WaitReason::Files(error.to_string()))?;
         if !self.engine.is_in_open_pod(&record) && self.engine.can_reopen_pod(&record) {
             let opened = self.engine.open_pod(record.main_id().as_str()).await;
-            opened.map_err(|error| Lack::Files(format!("cannot create the pod's sandbox: {error}")))?;
+            opened.map_err(|error| WaitReason::Files(format!("cannot create the pod's sandbox: {error}")))?;
         }
-        self.check_host_paths(index).await.map_err(Lack::Files)?;
-        self.project(container_id).await.map_err(Lack::Files)?;
-        let run = values.run(&self.task, index, &record.config.user).map_err(Lack::Setting)?;
+        self.check_host_paths(index).await.map_err(WaitReason::Files)?;
+        self.project(container_id).await.map_err(WaitReason::Files)?;
+        let run = values.run(&self.task, index, &record.config.user).map_err(WaitReason::Setting)?;
         self.engine.set_run_values(container_id, run);
         Ok(())
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use skep_agent::volumes::may_use;
 use skep_model::TaskId;
-use skep_model::data::volume::{Duty, VolumeOrder};
+use skep_model::data::volume::{OrderKind, VolumeOrder};
 use skep_model::worker::assignment::AssignmentSet;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -73,7 +73,7 @@ impl VolumeGate {
     async fn is_being_mounted(&self, task_id: &TaskId, name: &str) -> bool {
         let order = self.newest(|set| {
             let order = set.volumes.get(name)?;
-            let is_replicated_here = order.replication.copy.is_some() && matches!(order.duty, Duty::Keep { .. });
+            let is_replicated_here = order.replication.copy.is_some() && matches!(order.kind, OrderKind::Keep { .. });
             (is_replicated_here && set.tasks.get(task_id)?.is_wanted()).then(|| order.clone())
         });
         order.is_some() && may_use(name, order.as_ref(), self.executor.volume_marker(name).await.as_ref()).is_err()

@@ -19,7 +19,7 @@ use super::dispatcher::Dispatcher;
 use super::roles::{self, Roster};
 use super::writer::WriterTask;
 use super::{ManagerConfig, conversion, root};
-use crate::loops::{LoopHandle, LoopSpec, MakeLoop, Reign};
+use crate::loops::{LoopHandle, LoopSpec, MakeLoop, Tenure};
 use crate::proxy::certificates;
 
 /// Capacity for reports and node changes that wait for the log. Senders wait when it is full.
@@ -36,15 +36,15 @@ pub(super) async fn lead(
     let mut leadership = consensus.leadership();
     let mut leading: Option<((u64, u64), Leader)> = None;
     loop {
-        let reign = leadership.borrow_and_update().current_reign();
-        if leading.as_ref().map(|(reign, _)| *reign) != reign {
+        let tenure = leadership.borrow_and_update().current_tenure();
+        if leading.as_ref().map(|(tenure, _)| *tenure) != tenure {
             if let Some(((term, _), leader)) = leading.take() {
                 tracing::info!(term, "leadership ended");
                 leader.stop().await;
             }
-            if let Some(reign @ (term, _)) = reign {
+            if let Some(tenure @ (term, _)) = tenure {
                 tracing::info!(term, "leading");
-                leading = Some((reign, Leader::start(&consensus, &roster, term, &config, &dispatcher)));
+                leading = Some((tenure, Leader::start(&consensus, &roster, term, &config, &dispatcher)));
             }
         }
         tokio::select! {
@@ -70,9 +70,9 @@ impl Leader {
         config: &ManagerConfig,
         dispatcher: &watch::Sender<Option<Dispatcher>>,
     ) -> Self {
-        let reign = Reign { consensus: consensus.clone(), term, is_over: CancellationToken::new() };
-        config.loops.set_reign(Some(reign.clone()));
-        let core = Core { reign, roster: roster.clone(), config: config.clone(), dispatcher: dispatcher.clone() };
+        let tenure = Tenure { consensus: consensus.clone(), term, is_over: CancellationToken::new() };
+        config.loops.set_tenure(Some(tenure.clone()));
+        let core = Core { tenure, roster: roster.clone(), config: config.clone(), dispatcher: dispatcher.clone() };
         let leader = Self { core, tasks: TaskTracker::new() };
         leader.tasks.spawn(leader.core.clone().run());
         if let Some(proxy) = &config.proxy {
@@ -86,8 +86,8 @@ impl Leader {
     }
 
     fn drive(&self, spec: LoopSpec, make: MakeLoop, runtime: &Handle) {
-        let (loops, reign) = (self.core.config.loops.clone(), self.core.reign.clone());
-        self.tasks.spawn_on(async move { loops.drive_in(reign, spec, &make).await }, runtime);
+        let (loops, tenure) = (self.core.config.loops.clone(), self.core.tenure.clone());
+        self.tasks.spawn_on(async move { loops.drive_in(tenure, spec, &make).await }, runtime);
     }
 
     async fn stop(self) {
@@ -99,9 +99,9 @@ impl Leader {
 
 impl Drop for Leader {
     fn drop(&mut self) {
-        self.core.reign.is_over.cancel();
+        self.core.tenure.is_over.cancel();
         self.core.dispatcher.send_replace(None);
-        self.core.config.loops.set_reign(None);
+        self.core.config.loops.set_tenure(None);
     }
 }
 
@@ -109,7 +109,7 @@ impl Drop for Leader {
 /// and the nodes open new sessions as with a new leader.
 #[derive(Clone)]
 struct Core {
-    reign: Reign,
+    tenure: Tenure,
     roster: Arc<Roster>,
     config: ManagerConfig,
     dispatcher: watch::Sender<Option<Dispatcher>>,
@@ -119,7 +119,7 @@ impl Core {
     async fn run(self) {
         let mut is_restart = false;
         while let Some(pause) = self.run_once(is_restart).await {
-            if self.reign.is_over.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+            if self.tenure.is_over.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
                 return;
             }
             is_restart = true;
@@ -128,7 +128,7 @@ impl Core {
 
     /// Returns the pause before the next start if one of the two has panicked.
     async fn run_once(&self, is_restart: bool) -> Option<Duration> {
-        let Self { reign: Reign { consensus, term, is_over }, config, .. } = self;
+        let Self { tenure: Tenure { consensus, term, is_over }, config, .. } = self;
         let cancel = is_over.child_token();
         let (inbox, inputs) = mpsc::channel(INBOX);
         let (dispatcher, task) = Dispatcher::new(config.loops.handle("dispatcher"));

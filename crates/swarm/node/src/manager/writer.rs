@@ -27,7 +27,7 @@ impl WriterTask {
         Self { consensus, term, writer: Writer::new(term), clock: SteadyClock::default(), audit, handle }
     }
 
-    /// Runs until leadership is over. `is_restart` says that another writer has run in this reign.
+    /// Runs until leadership is over. `is_restart` says that another writer has run in this tenure.
     pub(super) async fn run(mut self, mut inputs: mpsc::Receiver<Input>, is_restart: bool) {
         let mut events = self.consensus.events();
         // The last batch of that writer may still be on its way. An empty one after it brings it into the view.

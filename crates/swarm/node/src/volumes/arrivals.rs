@@ -7,7 +7,7 @@ use std::sync::Arc;
 use skep_agent::volumes::fetch::Fetch;
 use skep_agent::volumes::must_fetch;
 use skep_engine::volume::{VolumeError, VolumeStore};
-use skep_model::data::volume::{Arrival, ArrivalState, Duty, HostVolumes, Marker, VolumeOrder};
+use skep_model::data::volume::{Arrival, ArrivalState, HostVolumes, Marker, OrderKind, VolumeOrder};
 use skep_model::error::sentence;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -52,9 +52,9 @@ pub(super) struct Arrivals {
 
 /// Returns the marker of the copy that an order has this host make.
 fn fetched_marker(order: &VolumeOrder) -> Option<Marker> {
-    match order.duty {
-        Duty::Fetch { epoch, .. } => Some(order.marker(epoch)),
-        Duty::Keep { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
+    match order.kind {
+        OrderKind::Fetch { epoch, .. } => Some(order.marker(epoch)),
+        OrderKind::Keep { .. } | OrderKind::Standby { .. } | OrderKind::Release { .. } => None,
     }
 }
 
@@ -89,7 +89,7 @@ impl Arrivals {
     }
 
     fn start(&mut self, name: &str, order: &VolumeOrder) {
-        let Duty::Fetch { from, epoch, images, .. } = &order.duty else { return };
+        let OrderKind::Fetch { from, epoch, images, .. } = &order.kind else { return };
         let marker = order.marker(*epoch);
         // An order that went and came back waits until its first fetch has left the folder.
         if !self.running.insert(marker.clone()) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_agent::spec::PullRequest;
-use skep_model::data::volume::{Duty, ImagePull};
+use skep_model::data::volume::{ImagePull, OrderKind};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::orders::Orders;
@@ -44,9 +44,9 @@ impl Images {
     }
 
     pub(super) fn follow(&mut self, orders: &Orders) {
-        let ordered = orders.values().flat_map(|order| match &order.duty {
-            Duty::Standby { images, .. } => images.as_slice(),
-            Duty::Keep { .. } | Duty::Fetch { .. } | Duty::Release { .. } => &[],
+        let ordered = orders.values().flat_map(|order| match &order.kind {
+            OrderKind::Standby { images, .. } => images.as_slice(),
+            OrderKind::Keep { .. } | OrderKind::Fetch { .. } | OrderKind::Release { .. } => &[],
         });
         let of_copies = orders.values().flat_map(|order| &order.replication.copy).flat_map(|copy| &copy.images);
         let wanted: BTreeMap<&String, &ImagePull> = ordered.chain(of_copies).map(|pull| (&pull.image, pull)).collect();

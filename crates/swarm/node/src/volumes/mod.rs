@@ -46,7 +46,7 @@ use skep_cluster::transport::proto::volumes_server::VolumesServer;
 use skep_drbd::Replicas;
 use skep_engine::Engine;
 use skep_model::data::volume::replication::PairPhase;
-use skep_model::data::volume::{Duty, VolumeOrder, departure};
+use skep_model::data::volume::{OrderKind, VolumeOrder, departure};
 use skep_model::error::sentence;
 use skep_os::locked;
 use tokio_util::task::AbortOnDropHandle;
@@ -66,18 +66,18 @@ pub(crate) fn objection_to_leaving(member: &Member) -> Option<String> {
     let set = member.assignments().borrow().as_ref()?.set.clone();
     let report = member.volume_report().borrow().clone();
     let phase = |order: &VolumeOrder| order.replication.copy.as_ref().map(|copy| copy.phase);
-    let homes = set.volumes.iter().filter_map(|(name, order)| match &order.duty {
+    let homes = set.volumes.iter().filter_map(|(name, order)| match &order.kind {
         _ if phase(order) == Some(PairPhase::InSync) => None,
-        Duty::Keep { labels, .. } => Some((name.as_str(), labels)),
-        Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
+        OrderKind::Keep { labels, .. } => Some((name.as_str(), labels)),
+        OrderKind::Fetch { .. } | OrderKind::Standby { .. } | OrderKind::Release { .. } => None,
     });
     departure::objection("This node", homes, [].into(), report.as_deref()).or_else(|| {
-        set.volumes.iter().find_map(|(name, order)| match (phase(order)?, &order.duty) {
+        set.volumes.iter().find_map(|(name, order)| match (phase(order)?, &order.kind) {
             (phase, _) if phase.is_undecided() => Some(format!(
                 "This node has a copy of the volume {name}, which may be needed to go on. See `skep volume inspect` on \
                  a manager, or use `--force`"
             )),
-            (PairPhase::InSync, Duty::Keep { .. }) => Some(format!(
+            (PairPhase::InSync, OrderKind::Keep { .. }) => Some(format!(
                 "This node is the home of the replicated volume {name}. Drain it first, or use `--force`: the tasks \
                  then start on the second copy, which is the only one until another is made"
             )),

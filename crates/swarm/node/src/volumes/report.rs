@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_agent::backups::JobStates;
 use skep_model::data::backup::JobState;
-use skep_model::data::volume::{ArrivalState, Duty, HostVolumes, MAX_REPORTED};
+use skep_model::data::volume::{ArrivalState, HostVolumes, MAX_REPORTED, OrderKind};
 
 use super::orders::Orders;
 
@@ -82,9 +82,9 @@ pub(super) fn limit_jobs(states: &mut JobStates) {
 
 /// Returns the time after which the disk may have changed in a way that matters and that the engine does not see.
 pub(super) fn look_again_after(disk: &HostVolumes, orders: &Orders) -> Option<Duration> {
-    let is_missing = orders
-        .iter()
-        .any(|(name, order)| matches!(order.duty, Duty::Keep { epoch, .. } if !disk.has(name, &order.marker(epoch))));
+    let is_missing = orders.iter().any(
+        |(name, order)| matches!(order.kind, OrderKind::Keep { epoch, .. } if !disk.has(name, &order.marker(epoch))),
+    );
     let has_empty = disk.volumes.values().any(|volume| volume.is_empty && volume.marker.is_none());
     is_missing.then_some(MISSING_PERIOD).or(has_empty.then_some(EMPTY_PERIOD))
 }
@@ -97,8 +97,8 @@ mod tests {
     use super::*;
 
     fn keep() -> VolumeOrder {
-        let duty = Duty::Keep { epoch: 1, origin: None, labels: Labels::new(), grant: None, standby: None };
-        VolumeOrder::new(VolumeId::from_bits(1), duty)
+        let kind = OrderKind::Keep { epoch: 1, origin: None, labels: Labels::new(), grant: None, standby: None };
+        VolumeOrder::new(VolumeId::from_bits(1), kind)
     }
 
     #[test]

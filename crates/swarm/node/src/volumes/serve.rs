@@ -18,7 +18,7 @@ use skep_cluster::transport::{pack, unpack};
 use skep_engine::Engine;
 use skep_mirror::{Hooks, RoundKind};
 use skep_model::NodeId;
-use skep_model::data::volume::{Duty, Grant, VolumeOrder};
+use skep_model::data::volume::{Grant, OrderKind, VolumeOrder};
 use skep_os::locked;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -162,8 +162,7 @@ impl Call {
         self.engine.volumes().await_usable(name).await.map_err(|error| error.to_string())?;
         let (store, own_name) = (self.engine.volumes().clone(), name.clone());
         let found = skep_os::blocking(move || store.marker(&own_name)).await;
-        let is_home =
-            |order: VolumeOrder| matches!(order.duty, Duty::Keep { epoch, .. } if Some(order.marker(epoch)) == found);
+        let is_home = |order: VolumeOrder| matches!(order.kind, OrderKind::Keep { epoch, .. } if Some(order.marker(epoch)) == found);
         if self.orders.of(name).is_some_and(is_home) {
             return Ok(());
         }
@@ -298,7 +297,7 @@ mod tests {
         let order = |grant| VolumeOrder {
             replication: Default::default(),
             id: id.clone(),
-            duty: Duty::Keep { epoch: 3, origin: None, labels: Labels::new(), grant, standby: None },
+            kind: OrderKind::Keep { epoch: 3, origin: None, labels: Labels::new(), grant, standby: None },
             discard: [].into(),
         };
         let is_served = |order: Option<&VolumeOrder>, caller: &NodeId, id: &VolumeId, epoch| {

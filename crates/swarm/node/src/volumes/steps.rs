@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use skep_agent::volumes::{Step, is_first_use, is_replaced, next_step};
 use skep_engine::volume::{HostFolder, VolumeError, VolumeStore};
 use skep_model::data::volume::mounts::FOLDER_LABEL;
-use skep_model::data::volume::{Duty, HostVolumes, Origin, VolumeOrder};
+use skep_model::data::volume::{HostVolumes, OrderKind, Origin, VolumeOrder};
 use skep_model::error::sentence;
 
 use super::orders::Orders;
@@ -110,7 +110,7 @@ fn follow_folder(
     order: &VolumeOrder,
     step: &Step,
 ) -> Result<(), VolumeError> {
-    let Duty::Keep { labels, origin, .. } = &order.duty else { return Ok(()) };
+    let OrderKind::Keep { labels, origin, .. } = &order.kind else { return Ok(()) };
     let ((Some(path), Step::BringBack { key, .. } | Step::Discard { key }, _)
     | (Some(path), Step::SetAside, Some(Origin::SetAside(key)))) = (labels.get(FOLDER_LABEL), step, origin)
     else {
@@ -144,14 +144,14 @@ fn take(store: &VolumeStore, name: &str, order: &VolumeOrder, step: &Step) -> Re
 #[cfg(test)]
 mod tests {
     use skep_engine::volume::Access;
-    use skep_model::data::volume::{Duty, Origin};
+    use skep_model::data::volume::{OrderKind, Origin};
     use skep_model::{Labels, Timestamp, VolumeId};
 
     use super::*;
 
     fn keep(epoch: u64, origin: Origin) -> VolumeOrder {
-        let duty = Duty::Keep { epoch, origin: Some(origin), labels: Labels::new(), grant: None, standby: None };
-        VolumeOrder::new(VolumeId::from_bits(1), duty)
+        let kind = OrderKind::Keep { epoch, origin: Some(origin), labels: Labels::new(), grant: None, standby: None };
+        VolumeOrder::new(VolumeId::from_bits(1), kind)
     }
 
     fn settle(steps: &mut Steps, store: &VolumeStore, orders: &Orders, ready_to_end: &[&str]) {
@@ -213,7 +213,7 @@ mod tests {
         store.set_aside("data").unwrap();
         std::fs::write(HostFolder::at(&path).unwrap().prepare_copy(&old.key()).unwrap(), "old").unwrap();
         let mut order = keep(2, Origin::SetAside(old.key()));
-        let Duty::Keep { labels, .. } = &mut order.duty else { unreachable!() };
+        let OrderKind::Keep { labels, .. } = &mut order.kind else { unreachable!() };
         labels.insert(FOLDER_LABEL.to_owned(), path.clone());
         let orders = Orders::from([("data".to_owned(), order)]);
 

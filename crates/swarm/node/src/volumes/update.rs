@@ -17,7 +17,7 @@ use skep_cluster::message::{CopyRequest, UpdateAnswer, UpdateRequest};
 use skep_cluster::transport::Connection;
 use skep_engine::volume::VolumeStore;
 use skep_mirror::Progress;
-use skep_model::data::volume::Duty;
+use skep_model::data::volume::OrderKind;
 use skep_os::{blocking, in_background, locked};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -220,7 +220,7 @@ impl Updater {
         blocking(move || {
             let mut are_whole = true;
             for (name, marker) in &volumes {
-                let Some(Duty::Standby { labels, .. }) = orders.of(name).map(|order| order.duty) else {
+                let Some(OrderKind::Standby { labels, .. }) = orders.of(name).map(|order| order.kind) else {
                     return Err(Failure::Final(format!("the standby of the volume {name} has ended")));
                 };
                 store.prepare_standby(name, marker, labels).map_err(store_failed)?;

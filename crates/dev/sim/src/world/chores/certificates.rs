@@ -28,20 +28,20 @@ pub(crate) enum Due {
     Decide,
     /// The authority answers the first of a lane's orders.
     Answer {
-        reign: u64,
+        tenure: u64,
         lane: Lane,
         orders: Vec<Order>,
     },
     /// The authority answers requests for renewal information.
     Suggest {
-        reign: u64,
+        tenure: u64,
         inquiries: Vec<Inquiry>,
     },
 }
 
 #[derive(Default)]
 pub(super) struct Certificates {
-    /// By [`crate::world::leader::Leader::reign`].
+    /// By [`crate::world::leader::Leader::tenure`].
     keepers: BTreeMap<u64, Keeper>,
     /// Outcomes on their way into the log, each with the rest of its lane.
     writing: BTreeMap<Ticket, (u64, Lane, Vec<Order>)>,
@@ -65,29 +65,29 @@ impl World {
     }
 
     pub(super) fn certificates_due(&mut self, host: HostId, due: Due) {
-        let Some((term, reign)) = self.leader(host).map(|leader| (leader.term, leader.reign)) else { return };
+        let Some((term, tenure)) = self.leader(host).map(|leader| (leader.term, leader.tenure)) else { return };
         match due {
-            Due::Decide => self.decide_certificates(host, term, reign),
-            Due::Answer { reign: ordered_in, lane, orders } if ordered_in == reign => {
-                self.answer_order(host, term, reign, lane, orders);
+            Due::Decide => self.decide_certificates(host, term, tenure),
+            Due::Answer { tenure: ordered_in, lane, orders } if ordered_in == tenure => {
+                self.answer_order(host, term, tenure, lane, orders);
             }
-            Due::Suggest { reign: asked_in, inquiries } if asked_in == reign => self.suggest(host, reign, inquiries),
+            Due::Suggest { tenure: asked_in, inquiries } if asked_in == tenure => self.suggest(host, tenure, inquiries),
             Due::Answer { .. } | Due::Suggest { .. } => {}
         }
     }
 
-    fn decide_certificates(&mut self, host: HostId, term: u64, reign: u64) {
+    fn decide_certificates(&mut self, host: HostId, term: u64, tenure: u64) {
         let view = self.log.view(host);
         let clock = self.hosts[host.0].clock(self.now);
-        let decision = self.chores.certificates.keepers.entry(reign).or_default().decide(&view, facts(clock));
+        let decision = self.chores.certificates.keepers.entry(tenure).or_default().decide(&view, facts(clock));
         for change in decision.cleanup {
             self.write_resource(host, Some(term), change);
         }
         for (lane, orders) in decision.orders {
-            self.place_order(host, reign, lane, orders);
+            self.place_order(host, tenure, lane, orders);
         }
         if !decision.inquiries.is_empty() {
-            let due = Due::Suggest { reign, inquiries: decision.inquiries };
+            let due = Due::Suggest { tenure, inquiries: decision.inquiries };
             self.plan_chore(host, Duration::from_millis(200), Chore::Certificates(due));
         }
         if let Some(at) = decision.wake_at {
@@ -96,7 +96,7 @@ impl World {
     }
 
     /// Some certificates are revoked, so their window has passed. The others get one late in their life.
-    fn suggest(&mut self, host: HostId, reign: u64, inquiries: Vec<Inquiry>) {
+    fn suggest(&mut self, host: HostId, tenure: u64, inquiries: Vec<Inquiry>) {
         let clock = self.hosts[host.0].clock(self.now);
         let answers = inquiries.into_iter().map(|inquiry| {
             let window = describe(&inquiry.chain).map(|Validity { not_before, not_after, .. }| {
@@ -105,12 +105,12 @@ impl World {
             });
             (inquiry, Suggestion { window, retry_after: None })
         });
-        self.chores.certificates.keepers.entry(reign).or_default().answered(answers.collect(), clock);
+        self.chores.certificates.keepers.entry(tenure).or_default().answered(answers.collect(), clock);
         self.plan_chore(host, Duration::ZERO, Chore::Certificates(Due::Decide));
     }
 
     /// Places the first of a lane's orders.
-    fn place_order(&mut self, host: HostId, reign: u64, lane: Lane, orders: Vec<Order>) {
+    fn place_order(&mut self, host: HostId, tenure: u64, lane: Lane, orders: Vec<Order>) {
         let mut delay = Duration::from_millis(5);
         if let (Lane::Acme(_), Some(order)) = (lane, orders.first()) {
             self.check_rate_limit(host, order);
@@ -120,7 +120,7 @@ impl World {
             let term = self.leader(host).map(|leader| leader.term);
             self.write_resource(host, term, change);
         }
-        self.plan_chore(host, delay, Chore::Certificates(Due::Answer { reign, lane, orders }));
+        self.plan_chore(host, delay, Chore::Certificates(Due::Answer { tenure, lane, orders }));
     }
 
     /// Authorities limit orders. So no leader orders a name whose certificate is young, or whose order has just failed.
@@ -138,7 +138,7 @@ impl World {
         }
     }
 
-    fn answer_order(&mut self, host: HostId, term: u64, reign: u64, lane: Lane, mut orders: Vec<Order>) {
+    fn answer_order(&mut self, host: HostId, term: u64, tenure: u64, lane: Lane, mut orders: Vec<Order>) {
         let order = orders.remove(0);
         let clock = self.hosts[host.0].clock(self.now);
         let is_refused = lane != Lane::Own && !self.calm && self.chores.dice.percent(30);
@@ -148,18 +148,18 @@ impl World {
         self.tell(Detail::Step, format!("{host}: the order for {} ends with {result:?}", order.name));
         let (change, _) = outcome(&self.log.view(host), &order, result, facts(clock));
         if let Some(ticket) = self.write_resource(host, Some(term), change) {
-            self.chores.certificates.writing.insert(ticket, (reign, lane, orders));
+            self.chores.certificates.writing.insert(ticket, (tenure, lane, orders));
         }
     }
 
     /// Takes the result of any chore's proposal.
     pub(crate) fn chore_wrote(&mut self, host: HostId, ticket: Ticket, is_stored: bool) {
-        let Some((reign, lane, orders)) = self.chores.certificates.writing.remove(&ticket) else { return };
+        let Some((tenure, lane, orders)) = self.chores.certificates.writing.remove(&ticket) else { return };
         if is_stored && !orders.is_empty() {
-            return self.place_order(host, reign, lane, orders);
+            return self.place_order(host, tenure, lane, orders);
         }
         let clock = self.hosts[host.0].clock(self.now);
-        self.chores.certificates.keepers.entry(reign).or_default().finished(lane, is_stored, clock);
+        self.chores.certificates.keepers.entry(tenure).or_default().finished(lane, is_stored, clock);
         self.plan_chore(host, Duration::ZERO, Chore::Certificates(Due::Decide));
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use skep_model::data::volume::Volume;
 use skep_model::kubernetes::workload::{
-    JobOutcome, JobRules, OrdinalRules, PodCount, Remains, RolloutPhase, RolloutStrategy, WorkloadRules,
+    JobOutcome, JobRules, OrdinalRules, Orphans, PodCount, RolloutPhase, RolloutStrategy, WorkloadRules,
 };
 use skep_model::nodes::node::{Availability, NodeState};
 use skep_model::services::service::{Mode, Service};
@@ -100,9 +100,9 @@ impl<'a> Decision<'a> {
 
     fn judge(&self) -> Holds {
         let Some(workload) = &self.service.spec.workload else { return Ok(()) };
-        if let Some(remains @ (Remains::Pods | Remains::ReleasedPods)) = workload.remains {
+        if let Some(orphans @ (Orphans::Pods | Orphans::ReleasedPods)) = workload.orphans {
             require(!self.has_created && self.released.is_empty(), "starts a pod after its deletion")?;
-            return require(remains != Remains::Pods || self.given_up.is_empty(), "stops an orphan");
+            return require(orphans != Orphans::Pods || self.given_up.is_empty(), "stops an orphan");
         }
         match (workload.rules, self.service.spec.mode) {
             (WorkloadRules::Lasting(rules), Mode::Replicated { replicas }) => match rules.ordinals {

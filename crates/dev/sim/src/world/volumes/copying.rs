@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_agent::volumes::fetch::{Event, Fetch, Step, Summary, is_last_due};
 use skep_agent::volumes::must_fetch;
 use skep_agent::volumes::round::{Failure, Round};
-use skep_model::data::volume::{Arrival, ArrivalState, Duty};
+use skep_model::data::volume::{Arrival, ArrivalState, OrderKind};
 
 use super::link::{Link, Obstacle, POLL};
 use super::{Folder, Stage, VolumeDue, Writes};
@@ -51,7 +51,7 @@ impl World {
         let disk = self.volumes.disks[host.0].report(|_| false);
         let mut known = std::mem::take(&mut self.volumes.keepers[host.0].fetches);
         for (name, order) in orders.into_iter().filter(|(name, order)| must_fetch(name, order, &disk)) {
-            let Duty::Fetch { from, epoch, .. } = order.duty else { continue };
+            let OrderKind::Fetch { from, epoch, .. } = order.kind else { continue };
             let running = known.remove(&name).filter(|fetcher| fetcher.arrival.epoch == epoch);
             let mut fetcher = running.unwrap_or_else(|| self.begin_fetch(host, name.clone(), host_of(&from), epoch));
             if !matches!(fetcher.arrival.state, ArrivalState::Failed(_)) {
@@ -169,8 +169,9 @@ impl World {
     /// Makes the copy the volume. A volume with its name and any data is set aside first, in a step of its own.
     fn install(&mut self, host: HostId, fetcher: &mut Fetcher) {
         let (name, epoch) = (&fetcher.name, fetcher.arrival.epoch);
-        let is_ordered = |duty: &Duty| matches!(duty, Duty::Fetch { epoch: ordered, .. } if *ordered == epoch);
-        let Some(order) = self.volumes.order(host, name).filter(|order| is_ordered(&order.duty)) else { return };
+        let is_ordered =
+            |kind: &OrderKind| matches!(kind, OrderKind::Fetch { epoch: ordered, .. } if *ordered == epoch);
+        let Some(order) = self.volumes.order(host, name).filter(|order| is_ordered(&order.kind)) else { return };
         let marker = Some(order.marker(epoch));
         if self.is_mounted(host, name) {
             fetcher.arrival.state = ArrivalState::Failed("a container uses a volume with this name".to_owned());

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use skep_agent::volumes::round::Failure;
-use skep_model::data::volume::Duty;
+use skep_model::data::volume::OrderKind;
 
 use super::Folder;
 use crate::HostId;
@@ -71,7 +71,7 @@ impl World {
     /// Returns the folder that a home serves: the one with its order's marker.
     pub(super) fn served_folder(&self, home: HostId, name: &str) -> Result<&Folder, Obstacle> {
         let order = self.volumes.order(home, name).ok_or_else(Obstacle::not_granted)?;
-        let Duty::Keep { epoch, .. } = order.duty else { return Err(Obstacle::not_granted()) };
+        let OrderKind::Keep { epoch, .. } = order.kind else { return Err(Obstacle::not_granted()) };
         let folder = self.volumes.disks[home.0].volumes.get(name);
         let data = folder.filter(|folder| folder.marker == Some(order.marker(epoch)));
         data.ok_or_else(|| Obstacle::refused(format!("{home} does not have the data")))

@@ -6,7 +6,7 @@
 use skep_model::admin::access::Role;
 use skep_model::deploys::stack::Stack;
 use skep_model::kubernetes::rbac::{AccessRule, RoleBinding, RuleSet};
-use skep_model::kubernetes::workload::Remains;
+use skep_model::kubernetes::workload::Orphans;
 use skep_model::kubernetes::{Document, ObjectName, WriteCount};
 use skep_model::resource::{ONLY, Resource, ResourceKey};
 use skep_model::services::service::{Service, ServiceSpec};
@@ -162,7 +162,7 @@ fn put_service(
 
     let mut spec = spec.clone();
     // The privileges that an admin gave to a workload end when it is deleted with its pods.
-    let granted = present.filter(|present| present.remains() != Some(Remains::ReleasedPods));
+    let granted = present.filter(|present| present.orphans() != Some(Orphans::ReleasedPods));
     request.authorize(|operator| operator.may_run(&spec, granted.map(|present| &present.spec)))?;
     services::check(view, &spec)?;
     services::resolve(view, &mut spec)?;

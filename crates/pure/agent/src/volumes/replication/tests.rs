@@ -37,9 +37,9 @@ fn order(role: CopyRole, phase: PairPhase) -> VolumeOrder {
         bars_writes: false,
         images: Vec::new(),
     };
-    let duty = Duty::Keep { epoch: 1, origin: None, labels: Labels::new(), grant: None, standby: None };
+    let kind = OrderKind::Keep { epoch: 1, origin: None, labels: Labels::new(), grant: None, standby: None };
     let replication = ReplicationOrder { epoch: EPOCH, copy: Some(Box::new(copy)) };
-    VolumeOrder { replication, ..VolumeOrder::new(VolumeId::from_bits(1), duty) }
+    VolumeOrder { replication, ..VolumeOrder::new(VolumeId::from_bits(1), kind) }
 }
 
 fn states() -> Vec<CopyState> {

@@ -3,7 +3,7 @@
 //! These pods keep running as tasks of the workload's service, so that no other pod takes their names or storage. They
 //! are not replaced when they end.
 
-use skep_model::kubernetes::workload::Remains;
+use skep_model::kubernetes::workload::Orphans;
 use skep_model::services::service::Service;
 use skep_model::services::task::TaskState;
 use skep_store::Change;
@@ -12,7 +12,7 @@ use crate::orchestrate::ServiceReconciler;
 
 impl ServiceReconciler<'_> {
     pub(super) fn orphans(&mut self, service: &Service) {
-        let keeps_members = service.remains() != Some(Remains::ReleasedPods);
+        let keeps_members = service.orphans() != Some(Orphans::ReleasedPods);
         for task in self.members(service) {
             // A task that is only prepared has never been a pod.
             if !keeps_members || task.desired_state == TaskState::Ready {

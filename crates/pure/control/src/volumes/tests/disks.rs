@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_agent::volumes::{Step, may_use, must_fetch, next_step, settled_removals};
 use skep_model::data::backup::RunOrder;
 use skep_model::data::volume::search::{SearchOutcome, answer};
-use skep_model::data::volume::{Arrival, ArrivalState, Duty, HostVolumes, LocalVolume, SetAsideCopy, StandbyCopy};
+use skep_model::data::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, OrderKind, SetAsideCopy, StandbyCopy};
 use skep_model::worker::assignment::AssignmentSet;
 use skep_model::{STACK_LABEL, TaskId};
 
@@ -50,7 +50,9 @@ impl Disk {
         self.runs = set.runs.clone();
         self.report.jobs.retain(|run, _| set.runs.contains_key(run));
         let is_ordered = |name: &String, epoch: u64| {
-            set.volumes.get(name).is_some_and(|order| matches!(order.duty, Duty::Fetch { epoch: e, .. } if e == epoch))
+            set.volumes
+                .get(name)
+                .is_some_and(|order| matches!(order.kind, OrderKind::Fetch { epoch: e, .. } if e == epoch))
         };
         self.report.arriving.retain(|name, arrival| is_ordered(name, arrival.epoch));
         for marker in settled_removals(&set.volumes, &self.report) {
@@ -63,7 +65,7 @@ impl Disk {
                 }
                 self.take(name, step);
             }
-            let Duty::Fetch { epoch, is_last, .. } = order.duty else { continue };
+            let OrderKind::Fetch { epoch, is_last, .. } = order.kind else { continue };
             if !may_copy || !must_fetch(name, order, &self.report) {
                 continue;
             }

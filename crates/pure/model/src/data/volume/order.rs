@@ -15,15 +15,18 @@ use crate::{Labels, NodeId, ServiceId, VolumeId};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VolumeOrder {
     pub id: VolumeId,
-    pub duty: Duty,
+    #[serde(rename = "duty")]
+    pub kind: OrderKind,
     /// Keys of copies that are set aside, and are to be removed.
     pub discard: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "ReplicationOrder::is_empty")]
     pub replication: ReplicationOrder,
 }
 
+/// The thing that a [`VolumeOrder`] tells the host to do with the volume.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Duty {
+#[serde(rename = "Duty")]
+pub enum OrderKind {
     /// The host is the volume's home.
     Keep {
         epoch: u64,
@@ -44,7 +47,7 @@ pub enum Duty {
         /// Images of the volume's services. They are pulled beforehand, so that they do not lengthen the pause.
         images: Vec<ImagePull>,
     },
-    /// The host keeps the volume's standby, whose marker has this epoch. Under any other duty a standby is set aside.
+    /// The host keeps the volume's standby, whose marker has this epoch. Any other order sets a standby aside.
     Standby {
         /// The home. `None` while no round is to be made, because the volume moves or its group is not on one node.
         from: Option<NodeId>,
@@ -56,7 +59,7 @@ pub enum Duty {
         labels: Labels,
         /// Images of the volume's services. They are pulled beforehand, so that a promotion needs no registry.
         images: Vec<ImagePull>,
-        /// The limit of [`Duty::Release`], for a volume of this name that the host has beside the standby.
+        /// The limit of [`OrderKind::Release`], for a volume of this name that the host has beside the standby.
         up_to: u64,
     },
     /// The host's copy is not the volume's data, and is set aside. A copy with an epoch above `up_to` stays, because
@@ -78,8 +81,8 @@ pub struct Grant {
 }
 
 impl VolumeOrder {
-    pub fn new(id: VolumeId, duty: Duty) -> Self {
-        Self { id, duty, discard: BTreeSet::new(), replication: ReplicationOrder::default() }
+    pub fn new(id: VolumeId, kind: OrderKind) -> Self {
+        Self { id, kind, discard: BTreeSet::new(), replication: ReplicationOrder::default() }
     }
 
     pub fn marker(&self, epoch: u64) -> Marker {
@@ -88,24 +91,24 @@ impl VolumeOrder {
 
     /// The grant of a home whose volume is being moved.
     pub fn grant(&self) -> Option<&Grant> {
-        match &self.duty {
-            Duty::Keep { grant, .. } => grant.as_ref(),
-            Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
+        match &self.kind {
+            OrderKind::Keep { grant, .. } => grant.as_ref(),
+            OrderKind::Fetch { .. } | OrderKind::Standby { .. } | OrderKind::Release { .. } => None,
         }
     }
 
     /// The grant of a home whose volume has a standby.
     pub fn standby_grant(&self) -> Option<&StandbyGrant> {
-        match &self.duty {
-            Duty::Keep { standby, .. } => standby.as_ref(),
-            Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
+        match &self.kind {
+            OrderKind::Keep { standby, .. } => standby.as_ref(),
+            OrderKind::Fetch { .. } | OrderKind::Standby { .. } | OrderKind::Release { .. } => None,
         }
     }
 
     /// Whether no container may begin to write: the last round of a move or a conversion is being read, the converted
     /// copy is not in place yet, or the volume waits for its second copy.
     pub fn is_sealed(&self) -> bool {
-        let is_swapped = matches!(self.duty, Duty::Keep { origin: Some(Origin::SetAside(_)), .. });
+        let is_swapped = matches!(self.kind, OrderKind::Keep { origin: Some(Origin::SetAside(_)), .. });
         self.grant().is_some_and(|grant| grant.stop_within.is_some())
             || (is_swapped && !self.replication.is_empty())
             || self.replication.copy.as_ref().is_some_and(|copy| copy.bars_writes)

@@ -1,7 +1,7 @@
 //! The name and the labels of a task that is the pod of a Kubernetes workload.
 
 use crate::kubernetes::pod_identity::{PodIdentity, PodNaming};
-use crate::kubernetes::workload::Remains;
+use crate::kubernetes::workload::Orphans;
 use crate::services::service::Service;
 use crate::services::task::Task;
 use crate::{Labels, Timestamp};
@@ -83,8 +83,8 @@ impl Task {
 
 impl Service {
     /// Returns `None` unless the service has outlived its Kubernetes object.
-    pub fn remains(&self) -> Option<Remains> {
-        self.spec.workload.as_ref()?.remains
+    pub fn orphans(&self) -> Option<Orphans> {
+        self.spec.workload.as_ref()?.orphans
     }
 
     /// Whether the task has the service's template. A workload that returns to an earlier one keeps the pods of that.

@@ -9,7 +9,7 @@ use skep_agent::volumes::replication::{CopyState, Step, creation, must_convert, 
 use skep_drbd::Replicas;
 use skep_engine::Engine;
 use skep_model::data::volume::replication::{BlockCopy, CopyContent, CopyNote, CopyRole};
-use skep_model::data::volume::{Duty, VolumeOrder};
+use skep_model::data::volume::{OrderKind, VolumeOrder};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -125,7 +125,7 @@ impl Actor {
         };
         self.read_order(note.name.clone());
         let marker = match &self.order {
-            Some(order @ VolumeOrder { duty: Duty::Keep { epoch, .. }, .. }) => Some(order.marker(*epoch)),
+            Some(order @ VolumeOrder { kind: OrderKind::Keep { epoch, .. }, .. }) => Some(order.marker(*epoch)),
             _ => None,
         };
         let Observation { state, mut used_bytes, plain_container } =

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use skep_agent::volumes::replication::{CopyState, Offer, Step, creation, next_step, step_to_leave};
 use skep_model::data::volume::replication::{BlockCopy, CopyNote, DiskState, DrbdDevice, DrbdSupport};
-use skep_model::data::volume::{Arrival, Duty, HostVolumes, Marker, VolumeOrder};
+use skep_model::data::volume::{Arrival, HostVolumes, Marker, OrderKind, VolumeOrder};
 
 use crate::HostId;
 use crate::trace::Detail;
@@ -109,7 +109,7 @@ impl World {
         let is_offered = disk.offered_key(&note.name).is_some_and(|offered| offered == key);
         let offer = match self.volumes.order(host, &note.name) {
             _ if is_offered => disk.marker(&note.name).cloned().map_or(Offer::Closed, Offer::Open),
-            Some(order @ VolumeOrder { duty: Duty::Keep { epoch, .. }, .. })
+            Some(order @ VolumeOrder { kind: OrderKind::Keep { epoch, .. }, .. })
                 if disk.removed.contains(&order.marker(*epoch)) =>
             {
                 Offer::Removed

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use skep_control::census::is_released;
 use skep_model::deploys::automation::{cron, scale};
 use skep_model::kubernetes::ObjectName;
-use skep_model::kubernetes::workload::{Remains, TemplateHistory, WorkloadRules};
+use skep_model::kubernetes::workload::{Orphans, TemplateHistory, WorkloadRules};
 use skep_model::resource::{Owner, Resource};
 use skep_model::services::service::{Mode, Service};
 use skep_store::View;
@@ -31,9 +31,9 @@ pub(crate) fn has_let_go(write: &Write<'_>, object: &Value) -> bool {
 /// Whether pods of the write's present object have yet to end, after it has stopped them.
 pub(crate) fn has_stopping_pods(write: &Write<'_>) -> bool {
     let (view, name) = (write.view, names::service_name(&write.name));
-    let remains = names::service_of(view, &write.name).and_then(|service| service.remains());
+    let orphans = names::service_of(view, &write.name).and_then(|service| service.orphans());
     if !WORKLOADS.contains(&write.name.resource.as_str())
-        || matches!(remains, Some(Remains::Pods | Remains::Controllers))
+        || matches!(orphans, Some(Orphans::Pods | Orphans::Controllers))
     {
         return false;
     }
@@ -46,12 +46,12 @@ pub(crate) fn has_stopping_pods(write: &Write<'_>) -> bool {
 /// Lets the pods, claims and revisions of the write's present object outlive it.
 pub(crate) fn orphan(write: &mut Write<'_>, object: &mut Value) {
     let Some(service) = controlled(write) else { return };
-    let remains = match write.name.resource.as_str() {
+    let orphans = match write.name.resource.as_str() {
         "pods" => return,
-        "deployments" | "cronjobs" => Remains::Controllers,
-        _ => Remains::Pods,
+        "deployments" | "cronjobs" => Orphans::Controllers,
+        _ => Orphans::Pods,
     };
-    leave(write, service, remains);
+    leave(write, service, orphans);
     if let Some(policy) = object.pointer_mut("/spec/persistentVolumeClaimRetentionPolicy/whenDeleted") {
         *policy = "Retain".into();
     }
@@ -63,16 +63,16 @@ pub(crate) fn orphan(write: &mut Write<'_>, object: &mut Value) {
 }
 
 /// Keeps the service, and ends what only its object does: rollouts, schedules and autoscaling.
-pub(super) fn leave(write: &mut Write<'_>, service: &Service, remains: Remains) {
+pub(super) fn leave(write: &mut Write<'_>, service: &Service, orphans: Orphans) {
     let mut spec = service.spec.clone();
     let Some(workload) = &mut spec.workload else { return };
-    workload.remains = Some(remains);
+    workload.orphans = Some(orphans);
     workload.adopted_pods.clear();
     if workload.first_uid.is_none() {
         workload.first_uid = write.view.document(&workload.object).map(|stored| stored.spec.uid.clone());
     }
     if let WorkloadRules::Lasting(rules) = &mut workload.rules {
-        rules.is_paused = remains == Remains::Controllers;
+        rules.is_paused = orphans == Orphans::Controllers;
     }
     if let Some(replicas) = write.view.scaled_count(service) {
         spec.mode = Mode::Replicated { replicas };
@@ -85,11 +85,11 @@ pub(super) fn leave(write: &mut Write<'_>, service: &Service, remains: Remains) 
 }
 
 /// The deleted workloads of which nothing is left to show, and all in the `closing` namespaces.
-pub(crate) fn spent_remains(view: &View, closing: &BTreeSet<String>) -> impl Iterator<Item = ObjectName> {
+pub(crate) fn spent_orphans(view: &View, closing: &BTreeSet<String>) -> impl Iterator<Item = ObjectName> {
     view.services().filter_map(move |service| {
-        let is_spent = match service.remains()? {
-            Remains::Controllers => service.spec.mode.is_job() && !has_runs(view, service) && !has_tasks(view, service),
-            Remains::Pods | Remains::ReleasedPods => !has_tasks(view, service),
+        let is_spent = match service.orphans()? {
+            Orphans::Controllers => service.spec.mode.is_job() && !has_runs(view, service) && !has_tasks(view, service),
+            Orphans::Pods | Orphans::ReleasedPods => !has_tasks(view, service),
         };
         let object = names::workload_of(service);
         (is_spent || closing.contains(&object.namespace)).then_some(object)
@@ -104,7 +104,7 @@ fn has_runs(view: &View, service: &Service) -> bool {
     view.workload_progress(&service.id).is_some_and(|progress| !progress.jobs.is_empty())
 }
 
-pub(crate) fn remove_remains(write: &mut Write<'_>) {
+pub(crate) fn remove_orphans(write: &mut Write<'_>) {
     write.remove_service(names::service_name(&write.name));
 }
 
@@ -114,7 +114,7 @@ pub(super) fn services<'a>(view: &'a View, plural: &str, namespace: Option<&str>
         service.spec.workload.as_ref().is_some_and(|workload| {
             workload.object.resource == plural
                 && namespace.is_none_or(|wanted| wanted == workload.object.namespace)
-                && workload.remains != Some(Remains::ReleasedPods)
+                && workload.orphans != Some(Orphans::ReleasedPods)
         })
     };
     view.services().map(|service| &**service).filter(is_wanted).collect()
@@ -123,7 +123,7 @@ pub(super) fn services<'a>(view: &'a View, plural: &str, namespace: Option<&str>
 /// Returns the service's object. For a deleted one it has only what revisions and runs are computed from.
 pub(super) fn object_of(view: &View, service: &Service) -> Option<Value> {
     let name = &service.spec.workload.as_ref()?.object;
-    if service.remains().is_none() {
+    if service.orphans().is_none() {
         return documents::parse(view.document(name)?.spec);
     }
     let mut template: Value =
@@ -150,5 +150,5 @@ pub(super) fn set_owner(object: &mut Value, owner: &Value) {
 pub(super) fn controlled<'a>(write: &Write<'a>) -> Option<&'a Service> {
     let service = names::service_of(write.view, &write.name)?;
     let workload = write.service(&service.spec.name)?.workload.as_ref()?;
-    workload.remains.is_none().then_some(&**service)
+    workload.orphans.is_none().then_some(&**service)
 }
