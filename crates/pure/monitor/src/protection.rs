@@ -142,7 +142,7 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
         row.note = format!("Its dump would not come back by itself, because {reason}.");
     } else if crate::sealed_copies::check_failure(view, &row.stack).is_some() {
         row.protection = ProtectionLevel::Failing;
-        row.note = format!("Its stack's backup check failed: `skep backup check -p {}` repeats it.", row.stack);
+        row.note = format!("Its stack's backup check failed: `skep backup check -p {}` checks again.", row.stack);
     }
     row
 }
