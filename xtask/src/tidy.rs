@@ -38,6 +38,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-agent", &["skep-model"]),
     ("skep-access", &["skep-agent", "skep-routes", "skep-store", "skep-model"]),
     ("skep-monitor", &["skep-access", "skep-control", "skep-routes", "skep-store", "skep-model"]),
+    ("skep-prepare", &["skep-access", "skep-translate", "skep-compose", "skep-store", "skep-model"]),
     ("skep-kubeapi", &[]),
     ("skep-kube", &["skep-kubeapi", "skep-access", "skep-control", "skep-routes", "skep-store", "skep-model"]),
     ("skep-telemetry", &["skep-outbound", "skep-os", "skep-model"]),
@@ -118,6 +119,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-deployer",
         &[
+            "skep-prepare",
             "skep-forge",
             "skep-monitor",
             "skep-outbound",
@@ -141,6 +143,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-server",
         &[
+            "skep-prepare",
             "skep-installer",
             "skep-outbound",
             "skep-access",
@@ -202,6 +205,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-sim",
         &[
+            "skep-prepare",
             "skep-access",
             "skep-kube",
             "skep-kubeapi",

@@ -8,6 +8,7 @@ use skep_model::text::plain;
 
 use crate::api::{Api, decode};
 use crate::format::List;
+use crate::names::InStack;
 use crate::time;
 
 #[derive(Subcommand)]
@@ -22,6 +23,8 @@ pub enum AlertCommand {
         /// A stack, service, node or volume, an alert's id or kind, or `all`
         #[arg(default_value = ALL_ALERTS, add = crate::complete::subjects())]
         subject: String,
+        #[command(flatten)]
+        stack: InStack,
         /// Such as 30m, 2h or 7d
         #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = time::seconds)]
         seconds: u64,
@@ -30,6 +33,8 @@ pub enum AlertCommand {
     Unsilence {
         #[arg(value_name = "SUBJECT", default_value = ALL_ALERTS, add = crate::complete::names(SILENCES, |row: SilenceRow| row.subject))]
         subjects: Vec<String>,
+        #[command(flatten)]
+        stack: InStack,
     },
     /// List the silences
     Silences(List),
@@ -56,13 +61,13 @@ pub(crate) async fn run(api: &Api, command: AlertCommand) -> anyhow::Result<()> 
             silences.iter().for_each(|silence| eprintln!("{}", described(silence)));
         }
         AlertCommand::Test => test(api).await?,
-        AlertCommand::Silence { mut subject, seconds } => {
-            crate::names::read_subject(api, &mut subject).await?;
+        AlertCommand::Silence { mut subject, stack, seconds } => {
+            stack.read_subject(api, &mut subject).await?;
             println!("{}", described(&decode(&api.post(SILENCES, &NewSilence { subject, seconds }).await?)?))
         }
-        AlertCommand::Unsilence { mut subjects } => {
+        AlertCommand::Unsilence { mut subjects, stack } => {
             for subject in &mut subjects {
-                crate::names::read_subject(api, subject).await?;
+                stack.read_subject(api, subject).await?;
             }
             api.remove(SILENCES, &subjects).await?
         }

@@ -21,7 +21,7 @@ use skep_api::RefusalKind;
 use skep_client::{Body, Client};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, Lines};
 
-use crate::context::Daemon;
+use crate::context::{Daemon, SwarmChoice};
 use crate::lost_daemon::{self, CrashLoop, Losses};
 
 /// Time limit for a response.
@@ -38,6 +38,7 @@ pub(crate) const LOGINS: &str = "x-registry-config";
 #[derive(Clone)]
 pub(crate) struct Api {
     pub(crate) client: Client,
+    pub(crate) swarm: Arc<SwarmChoice>,
     /// Has the socket of the shared SSH connection.
     ssh_folder: Option<Arc<tempfile::TempDir>>,
     losses: Arc<Losses>,
@@ -45,7 +46,7 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn of(daemon: &Daemon) -> anyhow::Result<Self> {
-        Self::new(daemon.client()?)
+        Ok(Self { swarm: Arc::new(daemon.choice()?), ..Self::new(daemon.client()?)? })
     }
 
     /// Its requests share their connections. Over SSH the user signs in once, as firewalls and hardware keys need it.
@@ -53,7 +54,7 @@ impl Api {
         client.pool = (!client.host.starts_with("unix://")).then(skep_client::Pool::default);
         // The ssh of Windows cannot share a connection.
         if cfg!(windows) || !client.host.starts_with("ssh://") {
-            return Ok(Self { client, ssh_folder: None, losses: Arc::default() });
+            return Ok(Self { client, swarm: Arc::default(), ssh_folder: None, losses: Arc::default() });
         }
         // The path of a socket has at most 108 bytes, for which TMPDIR may be too long.
         let folder =
@@ -61,7 +62,7 @@ impl Api {
         let options = ["ControlMaster=auto", "ControlPersist=5", "ServerAliveInterval=5"];
         client.ssh_options.extend(options.map(str::to_owned));
         client.ssh_options.push(format!("ControlPath={}/ssh", folder.path().display()));
-        Ok(Self { client, ssh_folder: Some(Arc::new(folder)), losses: Arc::default() })
+        Ok(Self { client, swarm: Arc::default(), ssh_folder: Some(Arc::new(folder)), losses: Arc::default() })
     }
 
     /// Fails at once if SSH does, for commands that would repeat their requests.

@@ -10,7 +10,7 @@ use skep_model::text::plain;
 use crate::api::{Api, escaped};
 use crate::complete;
 use crate::format::List;
-use crate::names::{self, Kind};
+use crate::names::InStack;
 use crate::output::{Line, to_stderr};
 
 #[derive(Subcommand)]
@@ -24,17 +24,19 @@ pub enum AutomationCommand {
         #[arg(add = services_with(None))]
         service: String,
         #[command(flatten)]
+        stack: InStack,
+        #[command(flatten)]
         list: List,
     },
 }
 
 pub(crate) async fn run(api: &Api, mut command: AutomationCommand) -> anyhow::Result<()> {
-    if let AutomationCommand::History { service, .. } = &mut command {
-        names::read(api, Kind::Service, [service]).await?;
+    if let AutomationCommand::History { service, stack, .. } = &mut command {
+        stack.read(api, [service]).await?;
     }
     match command {
         AutomationCommand::Ls(list) => print(&list, &["Service", "Feature", "Rule", "State"], &rows(api, None).await?),
-        AutomationCommand::History { service, list } => {
+        AutomationCommand::History { service, list, .. } => {
             list.print(&["Time", "Feature", "Decision"], detail(api, &service).await?.decisions)
         }
     }

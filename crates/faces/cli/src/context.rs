@@ -35,6 +35,15 @@ pub struct Daemon {
     pub(crate) context: Option<String>,
 }
 
+/// The way in which a command has found its swarm.
+#[derive(Clone, Default)]
+pub(crate) struct SwarmChoice {
+    /// The flag that names the swarm, such as `--context prod`.
+    pub(crate) flag: String,
+    /// False if neither a flag nor a variable has named it, so that it is only the current one.
+    pub(crate) is_named: bool,
+}
+
 /// docker's `config.json`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -200,6 +209,20 @@ impl Daemon {
             eprintln!("Using the swarm{name} at {host}.");
         }
         Ok(())
+    }
+
+    /// Returns the flag that leads to this daemon, and whether the user has chosen it for this command.
+    pub(crate) fn choice(&self) -> anyhow::Result<SwarmChoice> {
+        let named = self.context.clone().or(variable("DOCKER_CONTEXT"));
+        let is_named = named.is_some() || self.address().is_some();
+        let flag = match self.address().filter(|_| self.context.is_none()) {
+            Some(address) => format!("--host {address}"),
+            None => {
+                let name = self.known()?.map(|(name, _)| name).or(named).or(config().current_context);
+                format!("--context {}", name.filter(|name| !name.is_empty()).as_deref().unwrap_or("default"))
+            }
+        };
+        Ok(SwarmChoice { flag, is_named })
     }
 
     fn address(&self) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Gives the loader of Compose files access to this machine's files and environment variables.
 
 mod git;
+pub(crate) mod repository;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,7 +12,7 @@ use skep_model::text::plain;
 
 use crate::api::{Api, escaped, refusal};
 use crate::format::Format;
-use crate::names::{self, Kind};
+use crate::names::{self, InStack};
 use crate::output::{Line, count};
 use crate::{complete, listing};
 
@@ -24,9 +24,8 @@ pub struct Explain {
     /// A service or a stack [default: the project in this folder; elsewhere, every service with a fault]
     #[arg(value_name = "SERVICE", add = complete::names("/services", |service: Service| service.spec.name))]
     name: Option<String>,
-    /// Name of the stack [default: that of the project in this folder]
-    #[arg(short = 'p', long, alias = "project-name", value_name = "NAME", add = complete::deployed_stacks())]
-    stack: Option<String>,
+    #[command(flatten)]
+    stack: InStack,
     /// Exit with 1 if something is wrong
     #[arg(long)]
     exit_code: bool,
@@ -36,23 +35,19 @@ pub struct Explain {
 
 impl Explain {
     pub(crate) async fn run(self, api: &Api) -> anyhow::Result<ExitCode> {
-        let is_well = match (self.name, self.stack) {
-            (Some(name), Some(stack)) => {
-                let short_name = name.strip_prefix(&format!("{stack}_")).unwrap_or(&name);
-                one(api, &format!("{stack}_{short_name}"), &self.format).await?
-            }
-            (Some(typed), None) => {
+        let is_well = match self.name {
+            Some(typed) => {
                 let mut service = typed.clone();
-                names::read(api, Kind::Service, [&mut service]).await?;
+                self.stack.read(api, [&mut service]).await?;
                 let result = one(api, &service, &self.format).await;
                 let is_no_service = result.as_ref().is_err_and(|error| refusal(error) == Some(StatusCode::NOT_FOUND));
-                if is_no_service && names::is_stack(api, &typed).await {
+                if is_no_service && self.stack.stack.is_none() && names::is_stack(api, &typed).await {
                     several(api, Some(&typed), &self.format).await?
                 } else {
                     result?
                 }
             }
-            (None, stack) => several(api, stack.or_else(names::stack_of_folder).as_deref(), &self.format).await?,
+            None => several(api, self.stack.stack.or_else(names::stack_of_folder).as_deref(), &self.format).await?,
         };
         Ok(if self.exit_code && !is_well { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }

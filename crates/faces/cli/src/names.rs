@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Once;
 
 use anyhow::ensure;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Value, json};
 use skep_api::service::Service;
 use skep_api::task::Task;
 use skep_compose::Options;
+use skep_model::monitoring::alerts::ALL_ALERTS;
 use skep_model::monitoring::overview::{StackRow, VolumeRow};
 
 use crate::api::{Api, escaped, query};
@@ -22,6 +25,59 @@ const MIN_ID_LETTERS: usize = 4;
 pub(crate) enum Kind {
     Service,
     Volume,
+}
+
+/// The flag `-p` of a command that names a service.
+#[derive(Args, Clone, Default)]
+pub struct InStack {
+    /// Name of the stack [default: that of the project in this folder]
+    #[arg(short = 'p', long, alias = "project-name", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(add = crate::complete::deployed_stacks())]
+    pub(crate) stack: Option<String>,
+}
+
+impl InStack {
+    /// Returns the full name of a service or task of the named stack. It never is one of another stack.
+    fn full_name(&self, typed: &str) -> Option<String> {
+        let prefix = format!("{}_", self.stack.as_ref()?);
+        Some(format!("{prefix}{}", typed.strip_prefix(&prefix).unwrap_or(typed)))
+    }
+
+    /// Replaces each name of a service by the one that the daemon knows.
+    pub(crate) async fn read<'a>(
+        &self,
+        api: &Api,
+        names: impl IntoIterator<Item = &'a mut String>,
+    ) -> anyhow::Result<()> {
+        if self.stack.is_none() {
+            return read(api, Kind::Service, names).await;
+        }
+        names.into_iter().for_each(|name| *name = self.full_name(name).unwrap_or_default());
+        Ok(())
+    }
+
+    /// See [`read_subject`]. With `-p`, the name is that of the stack, or of one of its services or volumes.
+    pub(crate) async fn read_subject(&self, api: &Api, name: &mut String) -> anyhow::Result<()> {
+        match self.full_name(name) {
+            None => read_subject(api, name).await?,
+            Some(full) if self.stack.as_ref() != Some(name) && name != ALL_ALERTS => *name = full,
+            Some(_) => *name = self.stack.clone().unwrap_or_default(),
+        }
+        Ok(())
+    }
+
+    /// See [`container`].
+    pub(crate) async fn container(&self, api: &Api, typed: &str) -> anyhow::Result<String> {
+        match self.full_name(typed) {
+            Some(full) => container(api, &Folder::default(), &full).await,
+            None => container(api, &Folder::read(Kind::Service), typed).await,
+        }
+    }
+
+    /// Whether a list shows the service with this full name.
+    pub(crate) fn includes(&self, service: &str) -> bool {
+        self.full_name(service).is_none_or(|full| full == service)
+    }
 }
 
 /// The project in the working directory.
@@ -131,7 +187,7 @@ pub(crate) async fn read<'a>(
 }
 
 /// The same for a name that may be that of a stack, a node, a service or a volume.
-pub(crate) async fn read_subject(api: &Api, name: &mut String) -> anyhow::Result<()> {
+async fn read_subject(api: &Api, name: &mut String) -> anyhow::Result<()> {
     // A stack and its main service often have one name, and the stack includes the service.
     if *name != Folder::read(Kind::Service).stack {
         read(api, Kind::Service, [&mut *name]).await?;
@@ -162,11 +218,11 @@ pub(crate) fn container_of(task: &Task) -> Option<&str> {
 }
 
 /// Returns the daemon's name of the container that `db`, `db.2`, `shop_db`, a container's name or an id means.
-pub(crate) async fn container(api: &Api, typed: &str) -> anyhow::Result<String> {
+async fn container(api: &Api, folder: &Folder, typed: &str) -> anyhow::Result<String> {
     let (typed_service, place) = typed.split_once('.').map_or((typed, None), |(service, place)| (service, Some(place)));
     let services = existing(api, Kind::Service).await;
     let known = Vec::from_iter(services.iter().map(|(name, _)| name.as_str()));
-    let service = Folder::read(Kind::Service).full_name(typed_service, &known);
+    let service = folder.full_name(typed_service, &known);
     let is_of_folder = service != typed_service;
     if let Some(place) = place {
         return Ok(format!("{service}.{place}"));

@@ -7,7 +7,7 @@ use skep_model::monitoring::overview::PodContainerRow;
 
 use crate::api::{Api, escaped};
 use crate::format::List;
-use crate::names::{self, Kind};
+use crate::names::InStack;
 use crate::{complete, log_stream};
 
 const PODS: &str = "/skep/pods";
@@ -22,6 +22,8 @@ pub enum PodCommand {
         /// Only those of this service
         #[arg(add = complete::names("/services", |service: skep_api::service::Service| service.spec.name))]
         service: Option<String>,
+        #[command(flatten)]
+        stack: InStack,
         /// Also those of tasks that have ended
         #[arg(short, long)]
         all: bool,
@@ -39,6 +41,9 @@ pub struct Logs {
     /// A name such as web.1.vpn, or an id
     #[arg(add = complete::names(PODS, |row: PodContainerRow| row.name))]
     container: String,
+    /// Name of the stack [default: that of the project in this folder]
+    #[arg(long, alias = "project-name", value_name = "NAME", add = complete::deployed_stacks())]
+    stack: Option<String>,
     /// Only its last run that has ended, such as the one that crashed
     #[arg(long, short_alias = 'p', conflicts_with_all = ["follow", "tail"])]
     previous: bool,
@@ -55,16 +60,17 @@ pub struct Logs {
 
 pub(crate) async fn run(api: &Api, mut command: PodCommand) -> anyhow::Result<()> {
     match &mut command {
-        PodCommand::Ls { service, .. } => names::read(api, Kind::Service, service).await?,
-        PodCommand::Logs(Logs { container, .. }) if container.contains('.') => {
-            *container = names::container(api, container).await?;
+        PodCommand::Ls { service, stack, .. } => stack.read(api, service).await?,
+        PodCommand::Logs(Logs { container, stack, .. }) if container.contains('.') || stack.is_some() => {
+            *container = InStack { stack: stack.clone() }.container(api, container).await?;
         }
         PodCommand::Logs(_) => {}
     }
     match command {
-        PodCommand::Ls { service, all, list } => {
+        PodCommand::Ls { service, stack, all, list } => {
             let path = format!("{PODS}?all={all}&service={}", escaped(service.as_deref().unwrap_or("")));
-            let rows: Vec<PodContainerRow> = api.get(&path).await?;
+            let mut rows: Vec<PodContainerRow> = api.get(&path).await?;
+            rows.retain(|row| stack.includes(&row.name));
             if let Some(service) = service.filter(|_| rows.is_empty() && list.is_for_people()) {
                 eprintln!("{service} has no pod that has started: `docker service ps {service}` lists its tasks.");
             }
@@ -74,7 +80,7 @@ pub(crate) async fn run(api: &Api, mut command: PodCommand) -> anyhow::Result<()
     }
 }
 
-async fn logs(api: &Api, Logs { container, previous, follow, tail, timestamps }: Logs) -> anyhow::Result<()> {
+async fn logs(api: &Api, Logs { container, previous, follow, tail, timestamps, .. }: Logs) -> anyhow::Result<()> {
     let rows: Vec<PodContainerRow> = api.get(&format!("{PODS}?all=true")).await?;
     let is_meant = |row: &&PodContainerRow| {
         row.name == container || (container.len() >= SHORT_ID && row.id.starts_with(&container))

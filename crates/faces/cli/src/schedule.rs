@@ -14,7 +14,7 @@ use skep_model::monitoring::overview::{ScheduledRunRow, ScheduledRunState, Tone}
 
 use crate::api::{Api, PATIENCE, decode, escaped, is_temporary};
 use crate::format::List;
-use crate::names::{self, Kind};
+use crate::names::InStack;
 use crate::output::{Line, to_stderr};
 use crate::{automation, log_stream, time};
 
@@ -27,13 +27,20 @@ pub struct Scheduled {
     /// Name or id
     #[arg(add = automation::services_with(Some(Feature::Schedule)))]
     service: String,
+    #[command(flatten)]
+    stack: InStack,
 }
 
 #[derive(Subcommand)]
 pub enum ScheduleCommand {
     /// List the scheduled services, with their last and next run
     #[command(visible_alias = "list")]
-    Ls(List),
+    Ls {
+        #[command(flatten)]
+        stack: InStack,
+        #[command(flatten)]
+        list: List,
+    },
     /// List a service's last 20 runs, the newest first
     History {
         #[command(flatten)]
@@ -93,11 +100,12 @@ pub(crate) async fn run(api: &Api, mut command: ScheduleCommand) -> anyhow::Resu
     if let ScheduleCommand::History { of, .. } | ScheduleCommand::Run { of, .. } | ScheduleCommand::Logs { of, .. } =
         &mut command
     {
-        names::read(api, Kind::Service, [&mut of.service]).await?;
+        of.stack.read(api, [&mut of.service]).await?;
     }
     match command {
-        ScheduleCommand::Ls(list) => {
-            let rows = automation::rows(api, Some(Feature::Schedule)).await?;
+        ScheduleCommand::Ls { stack, list } => {
+            let mut rows = automation::rows(api, Some(Feature::Schedule)).await?;
+            rows.retain(|row| stack.includes(&row.service));
             automation::print(&list, &["Service", "Rule", "State"], &rows)?;
         }
         ScheduleCommand::History { of, list } => {

@@ -11,7 +11,7 @@ use crate::api::{Api, decode, escaped};
 use crate::context::Daemon;
 use crate::explain::Explain;
 use crate::format::List;
-use crate::names::{self, Kind};
+use crate::names::InStack;
 use crate::{automation, comeback};
 
 #[derive(Subcommand)]
@@ -27,6 +27,8 @@ pub enum ServiceCommand {
         /// Name or id
         #[arg(add = automation::services_with(Some(Feature::Canary)))]
         service: String,
+        #[command(flatten)]
+        stack: InStack,
     },
 }
 
@@ -34,8 +36,8 @@ pub(crate) async fn run(api: &Api, command: ServiceCommand) -> anyhow::Result<Ex
     match command {
         ServiceCommand::Ls(list) => crate::listing::services(api, &list).await?,
         ServiceCommand::Explain(explain) => return explain.run(api).await,
-        ServiceCommand::Promote { mut service } => {
-            names::read(api, Kind::Service, [&mut service]).await?;
+        ServiceCommand::Promote { mut service, stack } => {
+            stack.read(api, [&mut service]).await?;
             promote(api, &service).await?;
             println!("{service}");
         }
@@ -57,6 +59,8 @@ pub(crate) fn set_replicas(spec: &mut Value, number: u32) -> anyhow::Result<()> 
 pub struct Scale {
     #[arg(required = true, value_name = "SERVICE=NUMBER", value_parser = replicas)]
     services: Vec<(String, u32)>,
+    #[command(flatten)]
+    stack: InStack,
     /// Do not wait for the result
     #[arg(short, long)]
     detach: bool,
@@ -73,7 +77,7 @@ impl Scale {
     pub(crate) async fn run(mut self) -> anyhow::Result<()> {
         self.daemon.announce()?;
         let api = Api::signed_in(&self.daemon).await?;
-        names::read(&api, Kind::Service, self.services.iter_mut().map(|(name, _)| name)).await?;
+        self.stack.read(&api, self.services.iter_mut().map(|(name, _)| name)).await?;
         for (name, number) in &self.services {
             // The spec stays JSON, so that the fields of a newer daemon are sent back.
             let path = format!("/services/{}", escaped(name));

@@ -18,6 +18,8 @@ mod context;
 mod deploy;
 mod display;
 mod flags;
+mod folder;
+mod last_deploys;
 mod lists;
 mod logs;
 mod members;
@@ -196,6 +198,7 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
                 // A script's empty variable must not mean the folder's stack.
                 anyhow::ensure!(consent::has_terminal(), "name the stack, or use `skep down`");
                 stacks.push(StackChoice::default().name()?);
+                StackChoice::default().check_change(api).await?;
             }
             removal::confirm(api, &stacks, consent.force).await?;
             removal::remove(api, &stacks, detach).await?;

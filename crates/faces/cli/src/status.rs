@@ -47,6 +47,8 @@ struct Report {
     alerts: BTreeMap<String, String>,
     /// All sites, and the other services that are stopped or not well.
     services: Vec<Row>,
+    /// The stacks that run a commit.
+    releases: Vec<Row>,
     hosts: Vec<Row>,
     backups: Vec<Row>,
     #[serde(skip)]
@@ -107,12 +109,21 @@ impl Report {
                 problem: if has_news { service.health.summary.clone() } else { String::new() },
             });
         }
+        for (name, stack) in each(&overview.stacks).filter(|(_, stack)| stack.preview_of.is_empty()) {
+            report.releases.extend(stack.commit.as_ref().map(|commit| Row {
+                name: name.clone(),
+                state: stack.health.state.to_string(),
+                tone: stack.health.tone,
+                details: format!("{}: {:.60}", commit.describe(), commit.subject),
+                problem: String::new(),
+            }));
+        }
         report
             .hosts
             .extend(each(&overview.nodes).map(|(id, node)| host(node, overview.usage.get(id).copied().flatten())));
         report.backups.extend(backups.data.iter().filter(|data| data.kind != DataKind::Image).map(backup));
         report.alerts.extend(each(&overview.alerts).map(|(id, text)| (id.clone(), text.clone())));
-        for rows in [&mut report.services, &mut report.hosts, &mut report.backups] {
+        for rows in [&mut report.services, &mut report.releases, &mut report.hosts, &mut report.backups] {
             rows.sort_by(|one, other| other.tone.cmp(&one.tone).then(one.name.cmp(&other.name)));
         }
         // Data without a backup is shown in yellow, but may be meant so.
@@ -133,6 +144,7 @@ impl Report {
         lines.extend(alerts.iter().map(|(_, text)| Line::text(&format!("  {text}"))));
         let mut sections = [
             ("Sites and services", &self.services, self.other_services),
+            ("Commits that run", &self.releases, 0),
             ("Hosts", &self.hosts, 0),
             ("Backups", &self.backups, 0),
         ];

@@ -15,7 +15,7 @@ pub(crate) use plain_folder as folder;
 #[cfg(target_os = "linux")]
 pub(crate) use skep_tarball::folder;
 
-pub(crate) use self::own::{Interrupts, hangups, interrupts, mode, owner, terminations, unbuffered};
+pub(crate) use self::own::{Interrupts, hangups, inode, interrupts, mode, owner, terminations, unbuffered};
 
 #[cfg(unix)]
 mod own {
@@ -46,6 +46,10 @@ mod own {
         file.mode() & 0o7777
     }
 
+    pub(crate) fn inode(file: &Metadata) -> u64 {
+        file.ino()
+    }
+
     /// The user and the group to whom a file was given. Those of the caller count as root.
     pub(crate) fn owner(file: &Metadata) -> (u32, u32) {
         let unless_own = |id: u32, own: u32, of_sudo: &str| {
@@ -71,6 +75,10 @@ mod own {
     /// Windows does not know which files are scripts, so all can be run, as with docker.
     pub(crate) fn mode(_file: &Metadata) -> u32 {
         0o755
+    }
+
+    pub(crate) fn inode(_file: &Metadata) -> u64 {
+        0
     }
 
     pub(crate) fn owner(_file: &Metadata) -> (u32, u32) {

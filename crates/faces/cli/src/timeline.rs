@@ -26,6 +26,8 @@ pub struct Timeline {
     /// A stack, service, node or volume, also one that is gone [default: all]
     #[arg(add = complete::subjects())]
     subject: Option<String>,
+    #[command(flatten)]
+    stack: names::InStack,
     /// Earliest time, such as 10m, 3d, 2026-01-02 or "2026-01-02 13:23"
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     since: Option<String>,
@@ -51,8 +53,9 @@ pub struct Timeline {
 impl Timeline {
     pub(crate) async fn run(mut self) -> anyhow::Result<()> {
         let api = Api::of(&self.daemon)?;
+        self.subject = self.subject.or(self.stack.stack.clone());
         if let Some(subject) = &mut self.subject {
-            names::read_subject(&api, subject).await?;
+            self.stack.read_subject(&api, subject).await?;
         }
         let [subject, since, until, search] =
             [&self.subject, &self.since, &self.until, &self.search].map(|text| text.as_deref().unwrap_or_default());

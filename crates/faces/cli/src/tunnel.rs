@@ -14,6 +14,7 @@ use tokio::net::TcpListener;
 
 use crate::api::{Api, escaped, on_node};
 use crate::context::Daemon;
+use crate::names::InStack;
 use crate::{attach, complete};
 
 #[derive(Args)]
@@ -23,8 +24,10 @@ pub struct Shell {
     /// A service such as web, a task such as web.2, or a container
     #[arg(add = complete::tasks())]
     task: String,
+    #[command(flatten)]
+    stack: InStack,
     /// Node of a container that is no task
-    #[arg(long, add = complete::nodes())]
+    #[arg(long, conflicts_with = "stack", add = complete::nodes())]
     node: Option<String>,
 }
 
@@ -35,6 +38,8 @@ pub struct PortForward {
     /// A service such as web, a task such as web.2, or a container
     #[arg(add = complete::tasks())]
     task: String,
+    #[command(flatten)]
+    stack: InStack,
     /// TCP ports; the local port 0 is any free one
     #[arg(required = true, value_name = "[LOCAL:]PORT", value_parser = ports)]
     ports: Vec<(u16, u16)>,
@@ -42,13 +47,13 @@ pub struct PortForward {
     #[arg(long, default_value = "127.0.0.1")]
     address: IpAddr,
     /// Node of a container that is no task
-    #[arg(long, add = complete::nodes())]
+    #[arg(long, conflicts_with = "stack", add = complete::nodes())]
     node: Option<String>,
 }
 
 /// With a node, it is the name of a container that is no task.
-async fn container_name(api: &Api, typed: String, node: Option<&str>) -> anyhow::Result<String> {
-    if node.is_some() { Ok(typed) } else { crate::names::container(api, &typed).await }
+async fn container_name(api: &Api, stack: &InStack, typed: String, node: Option<&str>) -> anyhow::Result<String> {
+    if node.is_some() { Ok(typed) } else { stack.container(api, &typed).await }
 }
 
 impl Shell {
@@ -64,7 +69,7 @@ impl Shell {
 
             ..ExecCreate::default()
         };
-        let name = container_name(&api, self.task, self.node.as_deref()).await?;
+        let name = container_name(&api, &self.stack, self.task, self.node.as_deref()).await?;
         let container = format!("{}/containers/{}", on_node(self.node.as_deref()), escaped(&name));
         attach::exec(&api, &container, config).await
     }
@@ -94,7 +99,7 @@ pub(crate) fn ports(text: &str) -> Result<(u16, u16), String> {
 impl PortForward {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let api = Api::of(&self.daemon)?;
-        let name = container_name(&api, self.task, self.node.as_deref()).await?;
+        let name = container_name(&api, &self.stack, self.task, self.node.as_deref()).await?;
         for ports in self.ports {
             let report = |error: anyhow::Error| eprintln!("{}", plain(&format!("{error:#}")));
             println!("{}", forward(api.clone(), self.node.as_deref(), &name, self.address, ports, report).await?);

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use skep_builder::ClassicRequest;
 use skep_deployer::{Author, Host, Messages};
-use skep_model::Labels;
+use skep_model::{Labels, NodeId};
 use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
@@ -46,7 +46,18 @@ impl Host for ServerState {
         })
     }
 
-    fn free_memory(&self) -> std::collections::BTreeMap<skep_model::NodeId, u64> {
+    fn tag<'a>(
+        &'a self,
+        author: &Author,
+        node: Option<&'a NodeId>,
+        id: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        let caller = ImageCaller::new(self, &author.label, &author.caller.role);
+        Box::pin(async move { tag_on(self, &caller, node, id, name).await.map_err(|error| error.message) })
+    }
+
+    fn free_memory(&self) -> std::collections::BTreeMap<NodeId, u64> {
         let of_view = |view| skep_os::locked(&self.observer().metrics).free_memory(&view);
         self.node().view().map(of_view).unwrap_or_default()
     }
@@ -54,6 +65,14 @@ impl Host for ServerState {
     fn network_options(&self) -> Labels {
         self.about().default_network_options.get("overlay").cloned().unwrap_or_default()
     }
+}
+
+async fn tag_on(state: &ServerState, caller: &ImageCaller, node: Option<&NodeId>, id: &str, name: &str) -> Result<()> {
+    caller.may_name(name)?;
+    let Some(node) = node else { return Ok(state.images().tag(id, name).await?) };
+    let query = form_urlencoded::Serializer::new(String::new()).append_pair("repo", name).finish();
+    let request = remote::json_post(&format!("/images/{id}/tag?{query}"), &())?;
+    remote::request_bytes(remote::connect(state, node).await?, request).await.map(drop)
 }
 
 async fn build_on(state: &ServerState, caller: &ImageCaller, node: &str, build: ClassicRequest) -> Result<Messages> {

@@ -121,6 +121,7 @@ async fn sandbox(net: &Net, last: u8) -> anyhow::Result<Namespace> {
         mode: NetworkMode::Private,
         is_task: true,
         is_pod: false,
+        is_sealed: false,
         endpoints: vec![EndpointRequest {
             network: network().to_string(),
             address: Some(on_overlay(last)),

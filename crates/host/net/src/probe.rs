@@ -129,6 +129,7 @@ pub(crate) async fn check_way_out(host: &Arc<Host>, to: SocketAddr) -> Option<Fi
         mode: NetworkMode::Private,
         is_task: false,
         is_pod: false,
+        is_sealed: false,
         endpoints: vec![EndpointRequest { network: DEFAULT_NETWORK.to_owned(), ..EndpointRequest::default() }],
         publish: Vec::new(),
         dns: Vec::new(),

@@ -275,6 +275,28 @@ fn internal_networks_have_no_way_out_and_gateways_follow_connections() {
 }
 
 #[test]
+fn a_sealed_container_answers_visitors_and_reaches_only_its_neighbours() {
+    Host::run("sealed", async |host| {
+        let net = host.net().await;
+        net.create_network(user_network("app")).await.unwrap();
+        let mut web = request(1, "web", &["app"]);
+        (web.is_sealed, web.publish) = (true, vec![port(80, Protocol::Tcp, None, 8080)]);
+        let (web, db) =
+            (net.setup_sandbox(&web).await.unwrap(), net.setup_sandbox(&request(2, "db", &["app"])).await.unwrap());
+        let (sealed, open) = (netns(&web), netns(&db));
+        let _servers = [&sealed, &open, &host.namespace, &host.outside].map(|place| Server::tcp(place, 80));
+
+        assert!(tcp(&host.outside, HOST, 8080).is_some(), "a visitor");
+        assert!(tcp(&sealed, lookup(&sealed, "db").1[0], 80).is_some(), "a neighbour");
+        for outward in [OUTSIDE, HOST, web.endpoints[0].gateway.unwrap()] {
+            assert!(tcp(&open, outward, 80).is_some());
+            assert_eq!(tcp_glance(&sealed, outward, 80), None, "{outward}");
+        }
+        net.close().await;
+    });
+}
+
+#[test]
 fn a_restarted_daemon_takes_up_what_is_there_and_removes_what_is_not_wanted() {
     Host::run("adopt", async |host| {
         let net = host.net().await;

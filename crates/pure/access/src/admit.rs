@@ -1,8 +1,9 @@
 //! Admission control: every write that a user requests passes the function `admit`. This function checks the caller's
 //! role, and then applies the rules for the kind of object that is written.
 
-use skep_model::admin::access::Role;
-use skep_store::{Batch, Change, View};
+use skep_model::admin::access::{LastRevocation, Role};
+use skep_model::resource::{ONLY, Resource};
+use skep_store::{Batch, Change, Format, View};
 
 use crate::admitted::Admitted;
 use crate::audit::AuditLine;
@@ -68,6 +69,9 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
     let mut admitted = by_kind(request, intent)?;
     if let Some(stack) = intent.stack_with_new_variables() {
         admitted.batch.changes.extend(previews::retry_refused(view, stack));
+    }
+    if intent.may_revoke() && !admitted.batch.changes.is_empty() && view.format() >= Format::FIFTH {
+        admitted.batch.changes.push(view.put(Resource::new(ONLY, LastRevocation { at: facts.now })));
     }
     former_names::enforce(view, &admitted)?;
     foreign_images::enforce(request, &admitted)?;

@@ -38,6 +38,8 @@ pub struct Reply {
     pub services: Vec<String>,
     /// The effects of a deploy or a rollback on data.
     pub data: skep_model::deploys::stack::plan::DataPlan,
+    /// The names of `--give-up` that a deploy or a rollback has used for old keys.
+    pub given_up: Vec<String>,
     pub warnings: Vec<String>,
     /// The batch only prepares the intent, which must be admitted again once the batch has taken effect.
     pub is_partial: bool,
@@ -63,9 +65,12 @@ impl Admitted {
             .chain(self.revisions().flat_map(|revision| revision.content.services.values().map(|entry| &entry.spec)))
     }
 
+    /// Returns the revisions that the batch creates.
     pub(crate) fn revisions(&self) -> impl Iterator<Item = &Revision> {
         self.batch.changes.iter().filter_map(|change| match change {
-            Change::Put(resource) => Revision::from_body(&resource.body).map(|(revision, ())| revision),
+            Change::Put(resource) if resource.meta.version == 0 => {
+                Revision::from_body(&resource.body).map(|(revision, ())| revision)
+            }
             _ => None,
         })
     }

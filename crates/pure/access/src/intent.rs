@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::admin::access::{Account, OpenSession, Role, SecondFactor};
+use skep_model::admin::access::{Account, OpenSession, Role, SecondFactor, Token};
 use skep_model::containers::registry_login::RegistryLogin;
 use skep_model::containers::secret::SecretBytes;
 use skep_model::data::backup::{Target, TargetSlot};
 use skep_model::data::volume::Marker;
-use skep_model::deploys::stack::Origin;
 use skep_model::deploys::stack::chores::RunRequest;
 use skep_model::deploys::stack::git::GitSource;
 use skep_model::deploys::stack::previews::PreviewSettings;
 use skep_model::deploys::stack::request::StackRequest;
 use skep_model::deploys::stack::variables::VariableChange;
+use skep_model::deploys::stack::{Origin, Source};
 use skep_model::kubernetes::data_set::DataSet;
 use skep_model::networking::network::NetworkSpec;
 use skep_model::nodes::cluster::ClusterSpec;
@@ -179,6 +179,25 @@ impl Intent {
         }
     }
 
+    /// Whether the intent may end a credential that an earlier backup of the swarm's state has.
+    pub(crate) fn may_revoke(&self) -> bool {
+        match self {
+            Self::RemoveResource(key) => *key == ResourceKey::of::<Token>(&key.name),
+            Self::RemoveBlob { kind, .. } | Self::SetBlob { kind, .. } | Self::UpdateBlob { kind, .. } => {
+                *kind == BlobKind::Secret
+            }
+            other => matches!(
+                other,
+                Self::UpdateAccount { .. }
+                    | Self::RemoveAccount { .. }
+                    | Self::RemoveJoinToken { .. }
+                    | Self::RemoveLogin { .. }
+                    | Self::StoreLogin(_)
+                    | Self::StoreVariables { .. }
+            ),
+        }
+    }
+
     /// Whether a batch without changes means that all is as requested, so that the log gets no entry.
     pub fn may_change_nothing(&self) -> bool {
         matches!(
@@ -259,7 +278,7 @@ pub struct Deployment {
     pub scale: BTreeMap<String, u64>,
     /// Set if no revision is made: one service of the request runs once.
     pub run: Option<RunRequest>,
-    /// True for a new commit of a followed branch. Stopped services then start only if it changes the stack.
+    /// True for a new commit of a followed branch. No person sees its plan.
     pub is_followed: bool,
     /// Whether the release is tried on a sealed copy first. With `None`, the labels of the services decide.
     pub tries: Option<bool>,
@@ -307,7 +326,7 @@ impl Deployment {
 }
 
 /// A request for a new revision with the content of an earlier one. The other fields are as in [`Deployment`].
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct StackRollback {
     pub stack: String,
     /// `None` is the newest good revision that differs from what runs.
@@ -316,6 +335,21 @@ pub struct StackRollback {
     pub basis: String,
     pub takes_back_writers: bool,
     pub consent: Consent,
+    pub keys: RollbackKeys,
+}
+
+/// The variables that a rollback keeps. The crate `prepare` finds them, because that needs the Compose files.
+#[derive(Clone, Default)]
+pub struct RollbackKeys {
+    /// The source of the new revision. `None` if the old revision has no files.
+    pub source: Option<Box<Source>>,
+    /// The old files with the present values, and with their own as the old variables. `None` if no value differs.
+    pub reloaded: Option<Box<Deployment>>,
+    /// Names of the variables that keep their present values.
+    pub kept: Vec<String>,
+    /// The variables that return to their old values on request, each with that value.
+    pub given_up: Vec<(String, String)>,
+    pub warnings: Vec<String>,
 }
 
 /// Work on the services of a stack that makes no revision.

@@ -64,7 +64,7 @@ pub use homeless::{HomelessData, data_without_home};
 pub use images::{ImageRights, stack_of};
 pub use intent::{
     BlobKind, Chore, ChoreRequest, Consent, Deployment, Intent, ObjectWrite, ProtectionRequest, RegistryAuthFrom,
-    RotateTokens, SigningRoot, StackRollback, TargetRequest, VolumeRestoreRequest,
+    RollbackKeys, RotateTokens, SigningRoot, StackRollback, TargetRequest, VolumeRestoreRequest,
 };
 pub use kinds::cluster::proxy::with_credentials as proxy_settings_with_credentials;
 pub use kinds::cluster::quotas::quota_rows;
@@ -78,8 +78,8 @@ pub use kinds::sources::git;
 pub use kinds::sources::registries::{check_login, stack_of_service, stored_login};
 pub use kinds::stacks::image_update::volumes_to_back_up;
 pub use kinds::stacks::present::{may_change_stack, stack_basis};
-pub use kinds::stacks::removal::changes as stack_removal;
-pub use kinds::stacks::rollback::rollback_target;
+pub use kinds::stacks::removal::{changes as stack_removal, forget_stack};
+pub use kinds::stacks::rollback_target::rollback_target;
 pub use kinds::stacks::sealed::{SealedStack, seal};
 pub use kinds::stacks::sleep::{put_to_sleep, wake_up};
 pub use kinds::stacks::variables::origin_of_change;

@@ -139,6 +139,8 @@ pub struct ChoreReply {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VariableList {
+    /// True if the stack is taken down, so that a change is only stored.
+    pub taken_down: bool,
     /// The revision whose files a change starts from; 0 if the swarm has none.
     pub revision: u64,
     pub variables: Vec<VariableRow>,
@@ -155,6 +157,8 @@ pub struct VariableRow {
     pub secret: bool,
     /// The file or the shell that it came from; empty for the stack's own.
     pub origin: String,
+    /// True if the services have another value until the next deploy.
+    pub waiting: bool,
 }
 
 /// A stored login of a registry. It has no `Debug`, which would show the password.

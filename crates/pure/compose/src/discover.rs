@@ -107,31 +107,40 @@ fn first_of(reader: &mut Reader, folder: &str, names: [&str; 4]) -> Option<Strin
     paths.into_iter().next()
 }
 
-pub(crate) fn project_name(
+/// Returns the project's name if a flag, a variable or a file has one.
+pub(crate) fn given_name(
     reader: &mut Reader,
     options: &Options,
     variables: &Variables,
-    directory: &str,
     documents: &[Node],
-) -> Result<String, Problem> {
+) -> Result<Option<String>, Problem> {
     const RULE: &str = "use lower-case letters, digits, '-' and '_', and begin with a letter or digit";
     if let Some(name) = options.name.clone().filter(|name| !name.is_empty()) {
         let is_valid = simplified(&name) == name;
-        return if is_valid { Ok(name) } else { Err(Problem::new(format!("invalid project name {name:?}: {RULE}"))) };
+        return if is_valid {
+            Ok(Some(name))
+        } else {
+            Err(Problem::new(format!("invalid project name {name:?}: {RULE}")))
+        };
     }
     if let Some(name) = variables.get("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) {
         let is_valid = simplified(&name) == name;
-        return if is_valid { Ok(name) } else { Err(Problem::new(format!("invalid COMPOSE_PROJECT_NAME: {RULE}"))) };
+        return if is_valid {
+            Ok(Some(name))
+        } else {
+            Err(Problem::new(format!("invalid COMPOSE_PROJECT_NAME: {RULE}")))
+        };
     }
     let mut written = documents.iter().filter_map(|document| document.get("name"));
-    let Some(mut written) = written.rfind(|name| !name.printed().is_empty()).cloned() else {
-        let name = Some(simplified(path::file_name(directory))).filter(|name| !name.is_empty());
-        return name
-            .ok_or_else(|| Problem::new("the name of the folder gives no project name: name the project with -p"));
-    };
+    let Some(mut written) = written.rfind(|name| !name.printed().is_empty()).cloned() else { return Ok(None) };
     substitute(reader, variables, &mut written)?;
     let name = Some(simplified(&written.printed())).filter(|name| !name.is_empty());
-    name.ok_or_else(|| written.problem(format!("the project name must not be empty: {RULE}")))
+    name.map(Some).ok_or_else(|| written.problem(format!("the project name must not be empty: {RULE}")))
+}
+
+pub(crate) fn name_of_folder(directory: &str) -> Result<String, Problem> {
+    let name = Some(simplified(path::file_name(directory))).filter(|name| !name.is_empty());
+    name.ok_or_else(|| Problem::new("the name of the folder gives no project name: name the project with -p"))
 }
 
 /// Returns `name` without the characters that a project's name cannot have.

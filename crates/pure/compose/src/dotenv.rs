@@ -42,6 +42,22 @@ pub(crate) fn parse(reader: &mut Reader, text: &Text, lookup: Lookup, values: &m
     Ok(())
 }
 
+/// Returns the name and the place of each `NAME=value` in the text of an env file, up to its first error.
+pub fn assignments(text: &str) -> Vec<(&str, std::ops::Range<usize>)> {
+    let mut found = Vec::new();
+    let mut rest = skip_comments(text);
+    while let Some((name, after_name)) = split_name(rest).ok().filter(|_| !rest.is_empty()) {
+        let mut after = after_name;
+        if let Some(written) = after_name.strip_prefix(['=', ':']) {
+            let Some((_, after_value)) = split_value(written.trim_start_matches(is_blank)) else { break };
+            after = after_value;
+            found.push((name, text.len() - rest.len()..text.len() - after.len()));
+        }
+        rest = skip_comments(after);
+    }
+    found
+}
+
 /// Adds the variables of a file in `format: raw`, whose values are taken as they are.
 pub(crate) fn parse_raw(reader: &mut Reader, text: &Text, lookup: Lookup, values: &mut Values) -> Result<(), Problem> {
     for (line, number) in text.content.lines().zip(1..) {

@@ -51,6 +51,9 @@ pub(crate) fn substitute(reader: &mut Reader, variables: &Variables, node: &mut 
     for name in &result.unset {
         let message = format!("the variable {name} is not set, so it is empty: set it, or write $$ for a $");
         reader.warn_of_unset_variable(&node.at, message);
+        if reader.unset_variables.len() < crate::limits::VALUES {
+            reader.unset_variables.push((name.to_string(), node.at.clone()));
+        }
     }
     let Substituted { text, has_variable, .. } = result;
     node.is_private = has_variable;

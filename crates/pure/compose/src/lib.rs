@@ -38,8 +38,9 @@ mod variables;
 mod yaml;
 
 pub use document::{read_text, read_yaml, write_yaml};
+pub use dotenv::assignments;
 pub use files::{Entry, FileError, Files, Kind, MemoryFiles, Tracking, follow_links};
-pub use load::{load, load_literal_variables, load_variables, project_name};
+pub use load::{Location, load, load_literal_variables, load_variables, locate, project_name};
 pub use options::Options;
 pub use problem::{Position, Problem, ProblemKind};
 pub use project::{Project, Role, SourceFile};

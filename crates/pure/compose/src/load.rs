@@ -22,12 +22,34 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<Project, Problem> {
 
 /// Returns a project's name. It reads no more than that needs, so a missing variable or env file is no error.
 pub fn project_name(files: &dyn Files, options: &Options) -> Result<String, Problem> {
+    locate(files, options).map(|location| location.name)
+}
+
+/// The name and the place of a project.
+pub struct Location {
+    pub name: String,
+    /// True if no flag, variable or file names the project.
+    pub is_named_after_folder: bool,
+    /// Absolute path of the project's folder.
+    pub directory: String,
+    /// Absolute paths of the Compose files.
+    pub files: Vec<String>,
+}
+
+/// Finds a project, and reads as little as [`project_name`].
+pub fn locate(files: &dyn Files, options: &Options) -> Result<Location, Problem> {
     let working_directory = path::clean(&options.working_directory);
     let reader = &mut Reader::new(files, &working_directory);
     let mut variables = Variables::new(files);
     let found = discover::find(reader, options, &mut variables)?;
     let documents = model::read_documents(reader, &found.files)?;
-    discover::project_name(reader, options, &variables, &found.directory, &documents)
+    let given = discover::given_name(reader, options, &variables, &documents)?;
+    Ok(Location {
+        is_named_after_folder: given.is_none(),
+        name: given.map_or_else(|| discover::name_of_folder(&found.directory), Ok)?,
+        files: found.files.iter().map(Node::printed).collect(),
+        directory: found.directory,
+    })
 }
 
 /// Returns the variables of env files, as `--env-file` reads them. `paths` are absolute, and the last file wins.
@@ -57,7 +79,8 @@ fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
     variables.overrides.clone_from(&options.overrides);
     let found = discover::find(reader, options, &mut variables)?;
     let documents = model::read_documents(reader, &found.files)?;
-    let name = discover::project_name(reader, options, &variables, &found.directory, &documents)?;
+    let given = discover::given_name(reader, options, &variables, &documents)?;
+    let name = given.map_or_else(|| discover::name_of_folder(&found.directory), Ok)?;
     variables.project_name = Some(name.clone());
 
     let first_file = found.files.first().map(|file| file.printed()).unwrap_or_default();
@@ -89,6 +112,7 @@ fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
         lacks_env_file,
         private_files,
         unread_files,
+        unset_variables: take(&mut reader.unset_variables),
         warnings,
     })
 }

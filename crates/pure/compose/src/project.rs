@@ -33,6 +33,8 @@ pub struct Project {
     pub private_files: Vec<String>,
     /// Absolute paths of other files that [`crate::Options::replaces_env_files`] has left unread.
     pub unread_files: Vec<String>,
+    /// The variables that the Compose files name without a default, and that are not set, each with its place.
+    pub unset_variables: Vec<(String, Position)>,
     pub warnings: Vec<Problem>,
 }
 

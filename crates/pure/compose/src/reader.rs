@@ -16,6 +16,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) warnings: Vec<Problem>,
     /// `None` unless env files are replaced.
     pub(crate) unread_files: Option<Vec<String>>,
+    /// See [`crate::Project::unset_variables`].
+    pub(crate) unset_variables: Vec<(String, Position)>,
     reads: usize,
     values: usize,
     bytes: usize,
@@ -68,6 +70,7 @@ impl<'a> Reader<'a> {
             sources: Vec::new(),
             warnings: Vec::new(),
             unread_files: None,
+            unset_variables: Vec::new(),
             reads: 0,
             values: 0,
             bytes: 0,

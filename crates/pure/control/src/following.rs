@@ -194,7 +194,7 @@ mod tests {
             };
             resources.push(Resource::new(&Revision::key("shop", number), revision));
         }
-        let stack = Stack { wanted: revisions.len() as u64, is_edited: false, is_removed: false };
+        let stack = Stack { wanted: revisions.len() as u64, ..Stack::default() };
         resources.push(Resource::with_status("shop", stack, StackStatus { rollout: None, ended, has_data_of: None }));
         let source = GitSource {
             requested: GitDeployRequest::default(),

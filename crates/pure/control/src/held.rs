@@ -6,6 +6,7 @@ use skep_model::data::backup::{BackupRun, LOADER_LABEL, Stage};
 use skep_model::data::volume::claims::{Backing, VolumeClaim};
 use skep_model::data::volume::mounts;
 use skep_model::deploys::stack::{DataStep, Phase, Revision, Rollout, Stack};
+use skep_model::networking::network::HOST;
 use skep_model::services::storage::{host_path, written_by};
 use skep_model::services::task::{Task, TaskState};
 use skep_store::View;
@@ -22,6 +23,13 @@ pub(crate) fn reason(view: &View, task: &Task) -> Option<String> {
             "this swarm is a rehearsal, and production may write to {volume} too; `skep backup end-rehearsal` starts \
              the task"
         ));
+    }
+    if view.is_rehearsal() && task.spec.networks.iter().any(|network| network.target == HOST) {
+        return Some(
+            "this swarm is a rehearsal, and on the host's network the task could reach production's partners; `skep \
+             backup end-rehearsal` starts it"
+                .to_owned(),
+        );
     }
     let revision = returning_to(view, task.service_labels.get(STACK_LABEL)?)?;
     let mut tasks = view.services_and_runs_of(&revision.stack).flat_map(|service| view.tasks_of_service(&service.id));

@@ -127,7 +127,9 @@ pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Resul
     plan.extend(recovery.missing.iter().map(|sentence| format!("MISSING: {sentence}")));
     changes.push(old.put(Resource::new(ONLY, recovery)));
     let batch = Batch::new(restorer.now, changes).needing(Format::THIRD);
-    let batch = if listings.is_some() { batch.needing_on_workers(Format::THIRD) } else { batch };
+    // An older worker would not seal the tasks of a rehearsal.
+    let on_workers = if is_rehearsal { Format::FIFTH } else { Format::THIRD };
+    let batch = if listings.is_some() { batch.needing_on_workers(on_workers) } else { batch };
     Ok(Prepared { view: applied(old, &batch)?, plan })
 }
 
@@ -163,7 +165,7 @@ fn keep_authority(old: &View, restorer: &Restorer) -> Vec<Change> {
     ]
 }
 
-/// The backup does not know which accounts and tokens were removed after it, so the user is shown all.
+/// A removal of an account or a token causes a new backup. But the user may have chosen an older one, and is shown all.
 fn revived_access(old: &View, restorer: &Restorer) -> Vec<String> {
     const OLD_AUTHORITY: &str = "The root certificate and the join tokens are the backup's. If they were rotated since, \
         run `docker swarm ca --rotate` again, and let the hosts that are left join again.";
@@ -175,7 +177,7 @@ fn revived_access(old: &View, restorer: &Restorer) -> Vec<String> {
     let kinds = [("token", tokens), ("account", accounts)].into_iter().filter(|(_, names)| !names.is_empty());
     let sentences = kinds.map(|(kind, names)| {
         let names = names.join(", ");
-        format!("These {kind}s work again, also if they were removed since: {names}. `skep {kind} rm` ends one.")
+        format!("These {kind}s work, as at the time of the backup: {names}. `skep {kind} rm` ends one.")
     });
     sentences.chain(present_cluster(old, restorer).is_none().then(|| OLD_AUTHORITY.to_owned())).collect()
 }

@@ -8,7 +8,7 @@ use skep_control::census::{Census, Gap, is_rolled_back_job, standing_rollback};
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
 use skep_model::deploys::stack::sealed::SealedCopy;
-use skep_model::deploys::stack::{Failure, Outcome, Phase, Revision, Stack};
+use skep_model::deploys::stack::{Failure, Origin, Outcome, Phase, Revision, Stack};
 use skep_model::kubernetes::workload::WorkloadRules;
 use skep_model::monitoring::explain::Topic;
 use skep_model::monitoring::overview::{Health, HealthState, ServiceRow, Tone};
@@ -90,7 +90,8 @@ pub(crate) fn failure_of<'a>(stack: &Stored<'a, Stack>, number: u64) -> Option<&
 
 /// Returns the failure of the newest revision. A later change by hand settles it, since a user has taken over.
 pub(crate) fn standing_failure<'a>(stack: &Stored<'a, Stack>) -> Option<&'a Failure> {
-    failure_of(stack, stack.spec.wanted).filter(|_| !stack.spec.is_edited && !stack.spec.is_removed)
+    failure_of(stack, stack.spec.wanted)
+        .filter(|_| !stack.spec.is_edited && !stack.spec.is_removed && !stack.spec.is_down)
 }
 
 /// Returns the state of a revision that was wanted at some time, with the reason of its failure.
@@ -113,10 +114,20 @@ pub(crate) fn has_failed_try(view: &View, stack: &str, number: u64) -> bool {
 }
 
 /// Returns a revision's state, its tone, and the rest of a sentence about it.
+/// Whether the revision is one of `skep env set --no-deploy`.
+fn only_keeps_variables(view: &View, stack: &str, number: u64) -> bool {
+    view.revision(stack, number).is_some_and(|revision| {
+        matches!(&revision.origin, Origin::Variables { names } if names.iter().any(|name| revision.source.waiting.contains_key(name)))
+    })
+}
+
 fn fate(view: &View, stack: &Stored<'_, Stack>, number: u64) -> (HealthState, Tone, &'static str) {
     let rollout = stack.status.rollout.as_ref();
     let phase = rollout.filter(|rollout| rollout.revision == number).map(|rollout| &rollout.phase);
     match (stack.status.ended.get(&number).map(|ended| &ended.outcome), phase) {
+        (Some(Outcome::Deployed), _) if only_keeps_variables(view, stack.name, number) => {
+            (HealthState::Deployed, Tone::Good, "keeps a change of variables for the next deploy")
+        }
         (Some(Outcome::Deployed), _) => (HealthState::Deployed, Tone::Good, "was deployed"),
         (Some(Outcome::TakenBack { .. }), _) if has_failed_try(view, stack.name, number) => {
             (HealthState::TryFailed, Tone::Warning, "did not pass its try, and was not deployed")

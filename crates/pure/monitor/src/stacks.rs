@@ -139,6 +139,7 @@ fn row(view: &View, name: &str, members: &[&Member<'_>]) -> StackRow {
             .map(|stack| health::of_revision(view, stack, stack.spec.wanted).summary)
             .unwrap_or_default(),
         git,
+        commit: view.running_revision(name).filter(|_| !members.is_empty()).and_then(Revision::commit).map(Into::into),
         preview_of: view
             .get::<Preview>(name)
             .and_then(|preview| preview.spec.sealed_copy_of.clone().or_else(|| Some(split(name)?.0.to_owned())))
@@ -186,6 +187,11 @@ fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>]
     let last_deploy = match stack {
         Some(stack) if stack.spec.is_removed => {
             return health(HealthState::Removing, Tone::Busy, "It is being removed.");
+        }
+        Some(stack) if stack.spec.is_down => {
+            let summary =
+                "Its volumes and its history are kept. `skep deploy` starts it, and `skep down -v` gives them up.";
+            return health(HealthState::TakenDown, Tone::Idle, summary);
         }
         Some(stack) if stack.spec.is_busy(stack.status) => {
             let deploy = health::of_revision(view, stack, stack.spec.wanted);

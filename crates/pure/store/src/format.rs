@@ -41,8 +41,10 @@ impl Format {
     pub const THIRD: Self = Self(3);
     /// Format of release 0.4.0.
     pub const FOURTH: Self = Self(4);
+    /// Format of release 0.5.0.
+    pub const FIFTH: Self = Self(5);
     /// Newest format that this program reads and writes.
-    pub const NEWEST: Self = Self::FOURTH;
+    pub const NEWEST: Self = Self::FIFTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Self::FIRST
@@ -221,7 +223,11 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("ServiceSpec.workload", Needs::of_managers(Format(2))),
         ("Shipped.rules", Needs::of_all(Format::THIRD)),
         ("SiteVerdict.known_ports", Needs::of_managers(Format::FOURTH)),
+        ("Source.builds", Needs::of_managers(Format::FIFTH)),
+        ("Source.commit", Needs::of_managers(Format::FIFTH)),
         ("Source.variables", Needs::of_managers(Format::THIRD)),
+        ("Source.waiting", Needs::of_managers(Format::FIFTH)),
+        ("Stack.is_down", Needs::of_managers(Format::FIFTH)),
         ("StackService.declared_labels", Needs::of_managers(Format::THIRD)),
         ("StackService.has_no_restart", Needs::of_managers(Format::THIRD)),
         ("StackStatus.has_data_of", Needs::of_managers(Format::THIRD)),
@@ -237,6 +243,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("VolumeOrder.replication", Needs::of_managers(Format::THIRD)),
         ("VolumeStatus.copy_of", Needs::of_managers(Format::FOURTH)),
         ("VolumeStatus.evicted_from", Needs::of_managers(Format::THIRD)),
+        ("VolumeStatus.has_foreign_data", Needs::of_managers(Format::FIFTH)),
         ("VolumeStatus.is_provisional", Needs::of_managers(Format::THIRD)),
         ("VolumeStatus.lost_home", Needs::of_managers(Format::FOURTH)),
         ("VolumeStatus.replication", Needs::of_managers(Format::THIRD)),

@@ -1,22 +1,27 @@
 //! Queries about a stack in the swarm's state: its revisions (saved versions), its services, its variables and its
 //! registry logins.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::containers::reference::Reference;
 use skep_model::containers::registry_login::RegistryLogin;
 use skep_model::containers::secret::SecretBytes;
+use skep_model::data::volume::{Home, Volume, mounts};
 use skep_model::deploys::stack::chores::{OneOffRun, ServiceStop};
 use skep_model::deploys::stack::previews::{ALL, stack_name};
 use skep_model::deploys::stack::variables::{KeptVariables, Variables};
-use skep_model::deploys::stack::{Origin, Outcome, Phase, Revision, Stack};
+use skep_model::deploys::stack::{Origin, Outcome, Phase, Revision, Stack, StackService};
 use skep_model::resource::{Owner, Resource, ResourceKey, Stored};
-use skep_model::services::service::Service;
+use skep_model::services::service::{Mode, Service};
+use skep_model::services::storage::written_by;
 use skep_model::{STACK_LABEL, ServiceId};
 
 use crate::change::Change;
 use crate::view::View;
+
+/// Number of replicas whose volumes are looked for. A count can be any number, and far more than ever ran.
+const MAX_SLOTS: u64 = 256;
 
 impl View {
     pub fn revision(&self, stack: &str, number: u64) -> Option<&Revision> {
@@ -77,6 +82,47 @@ impl View {
     /// Like [`View::current_source`], but only if that revision has Compose files.
     pub fn current_files(&self, stack: &str) -> Option<&Revision> {
         self.current_source(stack).filter(|revision| !revision.source.files.is_empty())
+    }
+
+    /// Returns the newest revision if no deploy of the stack has ever succeeded, and none is under way.
+    pub fn failed_first_deploy(&self, stack: &str) -> Option<&Revision> {
+        let stored = self.get::<Stack>(stack).filter(|stored| !stored.spec.is_busy(stored.status))?;
+        let newest = self.revision(stack, stored.spec.wanted).filter(|newest| !newest.source.files.is_empty());
+        newest.filter(|_| !stored.spec.is_down && self.last_good(stack).is_none())
+    }
+
+    /// Returns the revision whose release the services have, or had before the stack was taken down.
+    pub fn running_revision(&self, stack: &str) -> Option<&Revision> {
+        let stored = self.get::<Stack>(stack)?;
+        if stored.spec.is_busy(stored.status) { self.last_good(stack) } else { self.current_source(stack) }
+    }
+
+    pub fn is_taken_down(&self, stack: &str) -> bool {
+        self.get::<Stack>(stack).is_some_and(|stored| stored.spec.is_down)
+    }
+
+    /// Returns the entry that a service had before its stack was taken down.
+    pub fn before_down(&self, stack: &str, service: &str) -> Option<&StackService> {
+        if self.is_taken_down(stack) { self.last_good(stack)?.content.services.get(service) } else { None }
+    }
+
+    /// Returns the volumes with data to which the kept revisions of a stack write, unless another stack has taken them.
+    pub fn volumes_of_stack(&self, stack: &str) -> BTreeSet<String> {
+        let entries = self.revisions(stack).into_iter().flat_map(|revision| revision.content.services.values());
+        let written = entries.filter(|entry| written_by(&entry.spec.task).next().is_some()).flat_map(|entry| {
+            let service = Service::new(ServiceId::from_bits(0), entry.spec.clone());
+            let slots =
+                if let Mode::Replicated { replicas } = entry.spec.mode { replicas.clamp(1, MAX_SLOTS) } else { 1 };
+            (1..=slots).flat_map(move |slot| mounts::of_slot(&service, slot))
+        });
+        let has_data = |name: &String| {
+            let is_mounted = || self.services().flat_map(|it| it.spec.task.mounts()).any(|mount| mount.source == *name);
+            self.get::<Volume>(name).is_some_and(|volume| {
+                let is_own = volume.spec.labels.get(STACK_LABEL).is_some_and(|own| own == stack) || !is_mounted();
+                is_own && !matches!(volume.status.home, Home::Unused | Home::Forgotten)
+            })
+        };
+        written.filter(|mount| mount.is_written).map(|mount| mount.name).filter(has_data).collect()
     }
 
     /// Until its first deploy, a preview also has those for all previews.

@@ -74,7 +74,10 @@ fn index<Id: BlobId>(view: &View) -> Index<Id> {
         return Index(BTreeMap::new());
     }
     let live = view.services().map(|service| (&service.spec, Some(service.as_ref())));
-    let coming = view.all::<Stack>().filter_map(|stack| view.coming_revision(stack.name));
+    // A stack that is taken down goes on with the versions of its last good revision.
+    let coming = view.all::<Stack>().filter_map(|stack| {
+        if stack.spec.is_down { view.last_good(stack.name) } else { view.coming_revision(stack.name) }
+    });
     let planned = coming.flat_map(|revision| revision.content.services.values()).map(|entry| (&entry.spec, None));
     // A job keeps the version of its last run, and a numbered name asks for one version.
     for (spec, service) in live.chain(planned).filter(|(spec, _)| !spec.mode.is_job()) {

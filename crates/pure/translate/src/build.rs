@@ -31,6 +31,8 @@ pub struct Build {
     pub tags: Vec<String>,
     /// For a preview: absolute paths of files that no context has, beside every `.env`.
     pub hidden_files: Option<Vec<String>>,
+    /// Contents that a context has in place of these files, by absolute path: `--env-file` stands for `.env`.
+    pub replaced_files: BTreeMap<String, SecretBytes>,
     pub context: Context,
     /// Path of the Dockerfile: absolute if the context is a folder, and it may be outside of it; else relative to the
     /// context. Empty if there is `dockerfile_inline`.
@@ -116,6 +118,12 @@ impl Images {
         }
         Ok(())
     }
+}
+
+/// Gives a service another image.
+pub fn set_image(requested: &mut ServiceRequest, image: &str) {
+    image.clone_into(&mut requested.spec.task.container.image);
+    label_image(requested);
 }
 
 pub(crate) fn label_image(requested: &mut ServiceRequest) {
@@ -252,6 +260,7 @@ fn build(input: &Input<'_>, key: &str, service: &Node, section: &Node) -> Result
         image: image_name(input, key),
         tags: given(service, "image").map(scalar).into_iter().chain(strings(section, "tags")).collect(),
         hidden_files: None,
+        replaced_files: BTreeMap::new(),
         dockerfile: if dockerfile_inline.is_empty() { dockerfile(input, section, &context)? } else { String::new() },
         dockerfile_inline,
         context,

@@ -1,19 +1,23 @@
 //! `Bundle`, the value that a client sends to a manager for a deploy. It holds the Compose project's files, variables
 //! and options.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use skep_compose::{Options, path};
-use skep_model::deploys::stack::Source;
+use skep_model::admin::access::Role;
 use skep_model::deploys::stack::chores::RunRequest;
+use skep_model::deploys::stack::commit::SourceCommit;
 use skep_model::deploys::stack::previews::PreviewIdentity;
+use skep_model::deploys::stack::project::StackProject;
 use skep_model::deploys::stack::request::ArchiveRequest;
 use skep_model::deploys::stack::variables::Variables;
+use skep_model::deploys::stack::{BuildRecord, Source};
 
 use crate::history::History;
+use crate::promotion::BuildInputs;
 
 /// Limit of the contents of all files in a bundle. The manager holds them in memory.
 pub const MAX_BUNDLE_BYTES: usize = 96 << 20;
@@ -76,6 +80,28 @@ pub struct Bundle {
     /// The deploy is refused unless the name is that of a preview.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_preview: bool,
+    /// The files of `EnvFiles` are those of the last deploy, which the client does not have. They are sent empty.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_env_files: bool,
+    /// The client's folder and repository. Without it, the stack keeps the project that it knows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<StackProject>,
+    /// The commit that the files are from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<SourceCommit>,
+    /// Names of the variables, and full names of the secrets, that have changed since the last deploy from this
+    /// folder. Null if the client does not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub edited: Option<BTreeSet<String>>,
+    /// By the service's name in the Compose file.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub build_inputs: BTreeMap<String, BuildInputs>,
+    /// The role of the caller who has sent `build_inputs`.
+    #[serde(skip)]
+    pub role: Option<Role>,
+    /// The builds of the revision that is edited.
+    #[serde(skip)]
+    pub(crate) earlier_builds: BTreeMap<String, BuildRecord>,
     /// The variables that the stack has in the swarm.
     #[serde(skip)]
     pub stack_variables: Variables,
@@ -144,6 +170,11 @@ impl Bundle {
     pub fn of_text(name: &str, compose: &str) -> Self {
         let files = BTreeMap::from([("compose.yaml".to_owned(), BundleFile::of_bytes(compose.as_bytes()))]);
         Self { name: name.to_owned(), files, ..Self::default() }
+    }
+
+    /// Lets the services keep the images of an earlier revision, even if their builds would now have other arguments.
+    pub fn keep_images(&mut self) {
+        self.recipes.clear();
     }
 
     pub(crate) fn folder(&self) -> String {

@@ -21,6 +21,8 @@ mod build;
 mod build_hosts;
 mod bundle;
 mod container;
+mod edits;
+mod env_file;
 mod history;
 mod homes;
 mod hooks;
@@ -32,11 +34,13 @@ mod local;
 mod mounts;
 mod names;
 mod networks;
+mod passwords;
 mod placeholders;
 mod pod_labels;
 mod pods;
 mod ports;
 mod previews;
+mod promotion;
 mod reader;
 mod resources;
 mod source;
@@ -56,13 +60,17 @@ use skep_compose::{Files, Problem};
 use skep_model::deploys::stack::previews::PreviewIdentity;
 use skep_model::deploys::stack::variables::Variables;
 
-pub use crate::build::{Build, Context};
+pub use crate::build::{Build, Context, set_image};
 pub use crate::bundle::{Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES, ProjectRun};
+pub use crate::env_file::WithEnvFiles;
 use crate::previews::Screened;
 pub use crate::previews::{check_shell, shared_values};
+pub use crate::promotion::{BuildInputs, Promotion, SourceItem, Sources, WantedImage};
 pub use crate::reader::Confinement;
 use crate::reader::Reader;
-pub use crate::source::{LocalVariable, hidden_files, local_variables, monitor_of, private_files_in_volumes};
+pub use crate::source::{
+    LocalVariable, env_files_from, hidden_files, local_variables, monitor_of, named_env_files, private_files_in_volumes,
+};
 pub use crate::stack::Translation;
 use crate::unpacked::Unpacked;
 pub use crate::upload::{ReadFirst, Upload, UploadPart};
@@ -80,6 +88,8 @@ pub struct Request {
     pub confinement: Option<Confinement>,
     pub stack_variables: Variables,
     pub preview: Option<PreviewIdentity>,
+    /// The env files in `options` are those of the stack's last deploy, and the caller does not have them.
+    pub lacks_env_files: bool,
 }
 
 /// Loads and translates a project, and records all that was read.
@@ -99,11 +109,18 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
         is_preview: request.preview.is_some(),
         stack_variables: request.stack_variables.clone(),
         env_file_variables: request.confinement.as_ref().map(|given| given.variables.clone()).unwrap_or_default(),
+        lacks_env_files: request.lacks_env_files,
         ..Bundle::default()
     };
-    let screened = Screened { files, bundle: &bundle.clone() };
+    let files = match request.preview {
+        None => WithEnvFiles::new(files, &request.options, request.lacks_env_files)?,
+        Some(_) => WithEnvFiles::unchanged(files),
+    };
+    let screened = Screened { files: &files, bundle: &bundle.clone() };
     let reader = Reader::recording(&screened, request.confinement.as_ref());
-    let translation = stack::translate(&reader, &bundle, None)?;
+    let mut translation = stack::translate(&reader, &bundle, None)?;
+    translation.builds.iter_mut().for_each(|build| build.replaced_files = files.replaced());
+    translation.files.retain(|file| !files.stands_in_for(&bundle.path_of(file)));
     bundle.name = translation.requested.name.clone();
     bundle.data = translation.withheld.iter().map(|path| bundle.key_of(path)).collect();
     bundle.variables = reader.variables();
@@ -115,7 +132,8 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
 pub fn translate(bundle: &Bundle, monitor: Option<Duration>) -> Result<Translation, Problem> {
     let files = Unpacked::new(bundle)?;
     let mut translation = stack::translate(&Reader::new(&Screened { files: &files, bundle }), bundle, monitor)?;
-    for build in &translation.builds {
+    let is_built = |build: &&Build| bundle.build_inputs.get(&build.service).is_none_or(|it| it.taken_from.is_empty());
+    for build in translation.builds.iter().filter(is_built) {
         let message =
             format!("the image of {} will be built; its tasks are replaced if that changes it", build.service);
         translation.warnings.push(Problem::at(&build.at, message));

@@ -16,6 +16,7 @@ use skep_model::containers::secret::SecretBytes;
 use skep_model::containers::shipped::{Archive, Entry, FileTree};
 use skep_model::data::seed::SINGLE_FILE;
 use skep_model::data::volume::mounts;
+use skep_model::deploys::stack::commit::SourceCommit;
 use skep_model::deploys::stack::forge::COMMIT_VARIABLE;
 use skep_model::deploys::stack::request::ArchiveRequest;
 use skep_model::deploys::stack::tree::{Tree, TreeRequest};
@@ -122,6 +123,9 @@ pub(crate) fn encode(
         profiles: project.profiles.clone(),
         private: SecretBytes(private),
         variables: given.stack_variables.clone(),
+        waiting: BTreeMap::new(),
+        commit: given.commit.clone().map(SourceCommit::checked).transpose().map_err(|error| Problem::new(error.0))?,
+        builds: given.build_records(),
     })
 }
 
@@ -180,15 +184,49 @@ impl LocalVariable {
     }
 }
 
+/// Returns the contents of a revision's env files by their keys. Those of `--env-file` come first.
+pub(crate) fn env_files(source: &Source) -> Vec<(String, Vec<u8>)> {
+    let Private { bundle, kept, .. } = decode(source).unwrap_or_default();
+    let is_env_file =
+        |key: &str| !kept.iter().any(|file| file.place == Place::Source && file.path == bundle.path_of(key));
+    let mut files = Vec::from_iter(bundle.files.iter().filter(|(key, _)| is_env_file(key)));
+    let position = |key: &str| bundle.env_files.iter().position(|named| bundle.path_of(named) == bundle.path_of(key));
+    // The last of them wins.
+    files.sort_by_key(|(key, _)| std::cmp::Reverse(position(key)));
+    files.into_iter().map(|(key, file)| (key.clone(), file.bytes().unwrap_or_default())).collect()
+}
+
+/// Returns the variables that a revision has from its client's shell, and those that came with its commit.
+pub(crate) fn sent_variables(source: &Source) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
+    let bundle = decode(source).unwrap_or_default().bundle;
+    (bundle.variables, bundle.env_file_variables)
+}
+
+/// Returns the paths of `--env-file` with which a revision was deployed, from its project's folder.
+pub fn named_env_files(source: &Source) -> Vec<String> {
+    let bundle = decode(source).unwrap_or_default().bundle;
+    // The shortest path is that of the main Compose file, unless `-f` names it.
+    let first_file = bundle.compose_files.first().or(source.files.keys().min_by_key(|key| key.matches('/').count()));
+    let directory = match first_file.filter(|_| bundle.project_directory.is_empty()) {
+        Some(file) => path::parent(&bundle.path_of(file)).to_owned(),
+        None => bundle.path_of(&bundle.project_directory),
+    };
+    env_files_from(&directory, bundle.env_files.iter().map(|file| bundle.path_of(file)))
+}
+
+/// Returns absolute paths of `--env-file` as a stack remembers them: from the project's folder, and none for `.env`.
+pub fn env_files_from(directory: &str, files: impl Iterator<Item = String>) -> Vec<String> {
+    let relative = Vec::from_iter(files.map(|file| crate::input::relative(directory, &file)));
+    if relative == [".env"] { Vec::new() } else { relative }
+}
+
 /// Returns the variables of a revision's env files, and those that it took from the client's environment.
 pub fn local_variables(source: &Source) -> BTreeMap<String, LocalVariable> {
     const PATH: &str = "/variables";
-    let Private { bundle, kept, .. } = decode(source).unwrap_or_default();
+    let bundle = decode(source).unwrap_or_default().bundle;
     let mut all = BTreeMap::new();
-    let is_env_file =
-        |key: &str| !kept.iter().any(|file| file.place == Place::Source && file.path == bundle.path_of(key));
-    for (key, file) in bundle.files.iter().filter(|(key, _)| is_env_file(key)) {
-        let files = MemoryFiles::new().with_file(PATH, file.bytes().unwrap_or_default());
+    for (key, bytes) in env_files(source) {
+        let files = MemoryFiles::new().with_file(PATH, bytes);
         let of_stack = source.variables.iter().map(|(name, variable)| (name, &variable.value));
         let files = bundle
             .variables
@@ -202,7 +240,9 @@ pub fn local_variables(source: &Source) -> BTreeMap<String, LocalVariable> {
                 is_from_file: true,
                 differs_in: None,
             });
-            if first.value != value {
+            // The files of `--env-file` are layers of one file.
+            let is_layer = bundle.env_files.iter().any(|named| bundle.path_of(named) == bundle.path_of(&key));
+            if first.value != value && !is_layer {
                 first.differs_in = Some(key.clone());
             }
         }
@@ -296,6 +336,7 @@ impl Bundle {
         let Private { bundle: base, kept, mut recipes, .. } = decode(&revision.source)?;
         recipes.retain(|service, _| !self.images.contains_key(service));
         self.recipes = recipes;
+        self.earlier_builds.clone_from(&revision.source.builds);
         self.take_options(&base);
         let left_out = Vec::from_iter(self.left_out.iter().map(|key| self.path_of(key)));
         let listed = std::mem::take(&mut self.compose_files).into_iter();

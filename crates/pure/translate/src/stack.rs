@@ -16,8 +16,8 @@ use crate::local::LocalFiles;
 use crate::reader::Reader;
 use crate::values::scalar;
 use crate::{
-    blobs, container, homes, hooks, host, keys, lifecycle, mounts, names, networks, pods, ports, previews, resources,
-    source, steps, variables, volumes_from,
+    blobs, container, edits, homes, hooks, host, keys, lifecycle, mounts, names, networks, passwords, pods, ports,
+    previews, resources, source, steps, variables, volumes_from,
 };
 
 /// Shorter values of variables are not hidden in the model's messages, in which they would match by chance.
@@ -99,6 +99,13 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     requested.source = source::encode(&project, reader, bundle, input.kept.take(), &requested.trees, monitor)?;
     variables::warn(&input, &requested.source);
     requested.lost_variables = variables::lost(&input, &requested.source);
+    requested.empty_passwords = passwords::left_empty(&input);
+    requested.remarks = bundle.promotion_remarks();
+    edits::note(&input, &mut requested);
+    if let Some(project) = &bundle.project {
+        project.check().map_err(|invalid| Problem::new(invalid.0))?;
+        requested.project = Some(project.clone());
+    }
     let files = project.files.iter().map(|file| file.name.clone()).collect();
     Ok(Translation { requested, builds: images.builds, files, withheld, shipped, warnings: input.warnings.take() })
 }

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use serde_json::{Value, json};
 use skep_compose::path;
+use skep_model::containers::secret::SecretBytes;
 
 use crate::build::{Build, Context};
 
@@ -17,8 +18,8 @@ const DOCKERFILE: &str = "dockerfile";
 #[derive(Debug, PartialEq, Eq, Clone)]
 pub enum UploadPart {
     /// The content of the folder at `path`. The first of `ignore_files` that exists says what is left out, with
-    /// the lines of `always_ignored` after its own.
-    Folder { path: String, ignore_files: Vec<String>, always_ignored: String },
+    /// the lines of `always_ignored` after its own. `replaced` has other contents for some files, by relative path.
+    Folder { path: String, ignore_files: Vec<String>, always_ignored: String, replaced: BTreeMap<String, SecretBytes> },
     /// A folder with one file.
     File { name: String, content: Vec<u8> },
 }
@@ -40,7 +41,14 @@ fn folder(build: &Build, path: &str, dockerfile: &str) -> UploadPart {
         .hidden_files
         .iter()
         .flat_map(|files| files.iter().filter_map(|file| path::inside(path, file)).chain(["**/.env"]));
-    UploadPart::Folder { path: path.to_owned(), ignore_files, always_ignored: Vec::from_iter(hidden).join("\n") }
+    let inside =
+        |(file, content): (&String, &SecretBytes)| Some((path::inside(path, file)?.to_owned(), content.clone()));
+    UploadPart::Folder {
+        path: path.to_owned(),
+        ignore_files,
+        always_ignored: Vec::from_iter(hidden).join("\n"),
+        replaced: build.replaced_files.iter().filter_map(inside).collect(),
+    }
 }
 
 /// Reads the first of some files that exists.
@@ -137,7 +145,15 @@ mod tests {
         let dockerfile = UploadPart::File { name: "Dockerfile".into(), content: b"FROM a".to_vec() };
         assert_eq!(
             parts,
-            [UploadPart::Folder { path: "/app".into(), ignore_files, always_ignored: String::new() }, dockerfile]
+            [
+                UploadPart::Folder {
+                    path: "/app".into(),
+                    ignore_files,
+                    always_ignored: String::new(),
+                    replaced: [].into()
+                },
+                dockerfile
+            ]
         );
         assert!(Upload::of(&build, &|_| Ok(None)).is_err_and(|error| error.contains("/app/Dockerfile")));
     }

@@ -125,7 +125,10 @@ pub(crate) fn warn(input: &Input<'_>, source: &Source) {
             warnings.push(Problem::new(format!(
                 "the stack's variable {name} reaches no service: write `{name}: ${{{name}}}` under `environment`"
             )));
-        } else if let Some(hidden) = local.get(name).filter(|local| local.value != variable.value) {
+        } else if let Some(hidden) = local.get(name).filter(|local| local.value != variable.value)
+            // A client that knows its folder's last deploy has a refusal for a new value, and needs no word of an old one.
+            && (input.bundle.edited.is_none() || !hidden.is_from_file)
+        {
             warnings.push(Problem::new(format!(
                 "the stack's variable {name} wins over the value in {}, until `skep env unset {name}`",
                 hidden.origin
@@ -137,7 +140,8 @@ pub(crate) fn warn(input: &Input<'_>, source: &Source) {
 /// Returns the variables that had a value in the last deploy and that the services would lose, as in a new clone
 /// without `.env`. Each has the place that it came from.
 pub(crate) fn lost(input: &Input<'_>, source: &Source) -> BTreeMap<String, String> {
-    let (bundle, lacks_env_file) = (input.bundle, input.project.lacks_env_file);
+    let bundle = input.bundle;
+    let lacks_env_file = input.project.lacks_env_file;
     let Some(earlier) = &bundle.earlier_source else {
         let given = Vec::from_iter(bundle.stack_variables.keys().chain(bundle.env_file_variables.keys()).cloned());
         let warning = Problem::new(format!(".env is missing, so `env_file` gives only {}", given.join(", ")));
@@ -146,11 +150,16 @@ pub(crate) fn lost(input: &Input<'_>, source: &Source) -> BTreeMap<String, Strin
     };
     let present = local_variables(source);
     let is_read = |origin: &str| input.project.files.iter().any(|file| file.path == bundle.path_of(origin));
+    // Before 0.5.0, `env_file: .env` read that file beside those of `--env-file`.
+    let is_replaced = |origin: &str| origin == ".env" && !bundle.env_files.is_empty() && bundle.preview.is_none();
+    let passes_files_on = input.project.private_files.iter().any(|file| is_read(file));
     let mut lost = local_variables(earlier);
     lost.retain(|name, local| {
         let is_set = present.contains_key(name) || bundle.stack_variables.contains_key(name);
         // `env_file` passes the whole file on, so a line that is removed from it is meant.
-        let is_of_missing_file = lacks_env_file && local.is_from_file && !is_read(&local.origin);
+        let is_unread = (lacks_env_file && !is_read(&local.origin))
+            || (passes_files_on && (bundle.lacks_env_files || is_replaced(&local.origin)));
+        let is_of_missing_file = local.is_from_file && is_unread;
         !local.value.is_empty() && !is_set && (input.reader.was_asked(name) || is_of_missing_file)
     });
     lost.into_iter().map(|(name, local)| (name, local.origin)).collect()

@@ -19,14 +19,15 @@ use skep_model::deploys::stack::forge::COMMIT_VARIABLE;
 use skep_model::deploys::stack::git::DeployOptions;
 use skep_model::text::plain;
 use skep_model::time::in_words;
+use skep_model::worker::images::BuildHost;
 use skep_node::NodeError;
 use skep_node::timeline_events::BuildLog;
-use skep_translate::{Build, Upload};
+use skep_translate::{Build, Translation, Upload};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::commit::Commit;
-use crate::context::{Part, first_text, pack};
+use crate::context::{Part, first_text, pack, sources};
 
 /// Time limit of one build. Nobody watches it, and it holds up the stack's later commits.
 const TIMEOUT: Duration = Duration::from_hours(1);
@@ -121,6 +122,22 @@ pub(crate) fn note_files(commit: &Commit, builds: &[Build]) -> bool {
 /// Whether the commit has all that the builds need, with the files of Git LFS in their contexts. Blocks.
 pub(crate) fn can_start(commit: &Commit, builds: &[Build]) -> bool {
     builds.iter().filter(|build| prepare(commit, build, &[], false).is_err()).count() == 0
+}
+
+/// See [`Translation::digests_of_builds`]. Blocks.
+pub(crate) fn digests(
+    commit: &Commit,
+    translation: &Translation,
+    work: &[(BuildHost, Vec<Build>)],
+) -> BTreeMap<String, String> {
+    let describe = |build: &Build| {
+        let build = with_hash(commit, build);
+        Upload::of(&build, &|paths| first_text(commit, paths)).map(|upload| (build, upload))
+    };
+    translation.digests_of_builds(work, &commit.hash, &describe, &|parts| {
+        let parts = parts.iter().map(|(name, part)| Ok((name.clone(), Part::of(commit, part.clone())?)));
+        sources(commit, &parts.collect::<Result<Vec<_>, String>>()?).map_err(|error| error.to_string())
+    })
 }
 
 /// Returns the request's parameters, and the folders of its archive. Blocks.

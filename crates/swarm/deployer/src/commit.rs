@@ -13,6 +13,7 @@ use std::sync::Mutex;
 use skep_compose::{Entry, FileError, Files, Kind, Tracking, follow_links, path};
 use skep_forge::lfs::{POINTER_BYTES, Pointer};
 use skep_model::data::seed::Fingerprint;
+use skep_model::deploys::stack::commit::SourceCommit;
 use skep_model::deploys::stack::git::CommitFiles;
 use skep_node::NodeError;
 use skep_os::locked;
@@ -66,6 +67,7 @@ pub(crate) struct Missing {
 pub(crate) struct Commit {
     pub(crate) hash: String,
     pub(crate) subject: String,
+    pub(crate) source: SourceCommit,
     /// By absolute path.
     objects: BTreeMap<String, Object>,
     /// The hash of the listing of all objects.
@@ -107,6 +109,7 @@ impl Commit {
         let mut commit = Self {
             hash: fetched.hash.clone(),
             subject: fetched.subject.clone(),
+            source: fetched.source.clone(),
             objects: BTreeMap::from([("/".to_owned(), Object::folder())]),
             all_files: Fingerprint::of(b'f', &fetched.listing),
             used: Mutex::default(),

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
+use sha2::{Digest, Sha256};
 use skep_build::pattern::{Excludes, ignore_patterns};
 use skep_build::text::decode;
 use skep_compose::{FileError, Files, follow_links};
-use skep_translate::UploadPart;
+use skep_translate::{SourceItem, Sources, UploadPart};
 use tar::{Builder, EntryType, Header};
 
 use crate::commit::{Commit, Object, ObjectKind};
@@ -43,7 +44,10 @@ pub(crate) fn first_text(commit: &Commit, paths: &[String]) -> Result<Option<Vec
 impl Part {
     pub(crate) fn of(commit: &Commit, part: UploadPart) -> Result<Self, String> {
         let (folder, ignore_files, always_ignored) = match part {
-            UploadPart::Folder { path, ignore_files, always_ignored } => (path, ignore_files, always_ignored),
+            // Only a client replaces files.
+            UploadPart::Folder { path, ignore_files, always_ignored, replaced: _ } => {
+                (path, ignore_files, always_ignored)
+            }
             UploadPart::File { name, content } => return Ok(Self::File { name, content }),
         };
         let (path, _) = follow_links(commit, &folder).map_err(|error| format!("cannot read {folder}: {error}"))?;
@@ -98,6 +102,62 @@ pub(crate) fn pack(commit: &Commit, parts: &[(String, Part)], output: &mut dyn W
     archive.into_inner()?.flush()
 }
 
+/// Returns the entries of the archive that [`pack`] writes. Blocks.
+pub(crate) fn sources(commit: &Commit, parts: &[(String, Part)]) -> io::Result<Sources> {
+    let mut sources = Sources::new();
+    let mut add = |path: String, item| sources.insert(path.into_bytes(), item);
+    for (top, part) in parts {
+        add(top.clone(), SourceItem::Folder);
+        let (folder, ignored) = match part {
+            Part::Folder { path, ignored } => (path, ignored),
+            Part::File { name, content } => {
+                add(
+                    format!("{top}/{name}"),
+                    SourceItem::File { is_executable: false, sha256: Sha256::digest(content).into() },
+                );
+                continue;
+            }
+        };
+        for (name, object) in needed(commit, folder, ignored) {
+            let item = match object.kind {
+                ObjectKind::Folder | ObjectKind::Submodule => SourceItem::Folder,
+                ObjectKind::Link => SourceItem::Link(commit.link_target(object).map_err(io::Error::other)?.into()),
+                ObjectKind::File { is_executable } => {
+                    let mut hasher = Hasher::default();
+                    commit.open(object, &mut |content| io::copy(content, &mut hasher).map(drop))?;
+                    SourceItem::File { is_executable, sha256: hasher.0.finalize().into() }
+                }
+            };
+            add(format!("{top}/{name}"), item);
+        }
+    }
+    Ok(sources)
+}
+
+#[derive(Default)]
+struct Hasher(Sha256);
+
+impl Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns the objects below a folder that a build gets, with their relative paths.
+fn needed<'a>(commit: &'a Commit, folder: &'a str, ignored: &Excludes) -> Vec<(&'a str, &'a Object)> {
+    // An excluded folder is needed if an exception includes something in it.
+    let included = commit.below(folder).map(|(name, _)| name).filter(|name| !ignored.covers(name));
+    let names = BTreeSet::from_iter(
+        included.flat_map(|name| name.match_indices('/').map(|(end, _)| &name[..end]).chain([name])),
+    );
+    commit.below(folder).filter(|(name, _)| names.contains(name)).collect()
+}
+
 fn pack_folder(
     archive: &mut Builder<&mut dyn Write>,
     commit: &Commit,
@@ -105,12 +165,7 @@ fn pack_folder(
     ignored: &Excludes,
     top: &str,
 ) -> io::Result<()> {
-    // An excluded folder is needed if an exception includes something in it.
-    let included = commit.below(folder).map(|(name, _)| name).filter(|name| !ignored.covers(name));
-    let needed = BTreeSet::from_iter(
-        included.flat_map(|name| name.match_indices('/').map(|(end, _)| &name[..end]).chain([name])),
-    );
-    for (name, object) in commit.below(folder).filter(|(name, _)| needed.contains(name)) {
+    for (name, object) in needed(commit, folder, ignored) {
         let name = format!("{top}/{name}");
         match object.kind {
             ObjectKind::Folder | ObjectKind::Submodule => {
@@ -150,7 +205,7 @@ mod tests {
 
     fn whole_commit(commit: &Commit, always_ignored: &str) -> Result<Part, String> {
         let (path, always_ignored) = ("/repository".to_owned(), always_ignored.to_owned());
-        Part::of(commit, UploadPart::Folder { path, ignore_files: Vec::new(), always_ignored })
+        Part::of(commit, UploadPart::Folder { path, ignore_files: Vec::new(), always_ignored, replaced: [].into() })
     }
 
     #[tokio::test]
@@ -182,7 +237,12 @@ mod tests {
         let ignore_files = vec!["/repository/app/.dockerignore".to_owned()];
         let part = Part::of(
             &commit,
-            UploadPart::Folder { path: "/repository/app".to_owned(), ignore_files, always_ignored: String::new() },
+            UploadPart::Folder {
+                path: "/repository/app".to_owned(),
+                ignore_files,
+                always_ignored: String::new(),
+                replaced: [].into(),
+            },
         )
         .unwrap();
         let mut bytes = Vec::new();

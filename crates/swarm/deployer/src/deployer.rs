@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skep_access::git::{check_git_request, roles_of_commit};
@@ -14,10 +13,11 @@ use skep_catalogue::Catalogue;
 use skep_compose::{MemoryFiles, Problem, load_variables};
 use skep_model::containers::reference::Reference;
 use skep_model::containers::secret::SecretBytes;
-use skep_model::data::volume::{HostVolumes, Volume};
 use skep_model::deploys::stack::Origin;
+use skep_model::deploys::stack::commit::beginning_of;
 use skep_model::deploys::stack::forge::COMMIT_VARIABLE;
 use skep_model::deploys::stack::git::{CommitFiles, DeployOptions, GitDeployRequest, GitSource};
+use skep_model::deploys::stack::project::{ProjectRepository, RECENT_COMMITS, StackProject, address_of};
 use skep_model::services::task::Placement;
 use skep_model::worker::images::BuildHost;
 use skep_model::{Labels, NodeId};
@@ -51,6 +51,14 @@ pub trait Host: Send + Sync {
         node: Option<&'a str>,
         request: ClassicRequest,
     ) -> BoxFuture<'a, Result<Messages, String>>;
+    /// Gives an image a further name under the rules of the author's role, on this node or the named one.
+    fn tag<'a>(
+        &'a self,
+        author: &Author,
+        node: Option<&'a NodeId>,
+        id: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), String>>;
     /// Returns the daemon's default options of overlay networks.
     fn network_options(&self) -> Labels;
     /// Returns the free memory of the nodes that have been measured, in bytes.
@@ -135,13 +143,6 @@ pub(crate) fn refused(problem: Problem) -> NodeError {
     NodeError::BadRequest(problem.to_string())
 }
 
-/// Returns the volumes that have a home, or that some node has.
-fn volume_names(view: &View) -> BTreeSet<String> {
-    let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
-    let reported = view.all::<HostVolumes>().flat_map(|report| report.spec.volumes.keys().cloned());
-    homed.map(|volume| volume.name.to_owned()).chain(reported).collect()
-}
-
 impl Deployer {
     pub fn new(node: Node, data_root: &std::path::Path) -> Self {
         Self {
@@ -182,7 +183,10 @@ impl Deployer {
         let monitor = options.monitor;
         let loaded = blocking(move || {
             bundle.stack_variables = view.stack_variables(&bundle.name);
-            load_on(&view, bundle, base, monitor)
+            let gone = |number| NodeError::BadRequest(format!("the stack {} has no revision {number}", bundle.name));
+            let base =
+                base.map(|number| view.revision(&bundle.name, number).ok_or_else(|| gone(number))).transpose()?;
+            Ok(skep_prepare::load(&view, bundle, base, monitor))
         });
         loaded.await
     }
@@ -193,11 +197,12 @@ impl Deployer {
         &self,
         host: &dyn Host,
         author: &Author,
-        bundle: Bundle,
+        mut bundle: Bundle,
         base: Option<u64>,
         options: &DeployOptions,
         purpose: Purpose,
     ) -> Result<Ready, NodeError> {
+        bundle.role = Some(author.caller.role.clone());
         let (view, of_shell) = (self.node.view()?, bundle.variables.clone());
         let mut translation = self.load(bundle, base, options).await?.map_err(refused)?;
         if let Some(production) =
@@ -212,6 +217,8 @@ impl Deployer {
         if purpose == Purpose::Deploy {
             translation.require_images().map_err(refused)?;
         }
+        let shared_keys = skep_prepare::shared_keys(&view, &author.caller.role, &translation.requested);
+        translation.warnings.extend(shared_keys.into_iter().map(Problem::new));
         let deployment = Deployment {
             pull: options.pull,
             takes_back_writers: options.takes_back_writers,
@@ -223,7 +230,7 @@ impl Deployer {
         Ok(Ready { deployment, warnings, commit: String::new(), files: None })
     }
 
-    /// Makes the deploy of a branch's present commit.
+    /// Makes the deploy of a branch's present commit. `env_files` are the names of the files in its `env_file`.
     #[boxed]
     pub async fn prepare_from_git(
         &self,
@@ -231,14 +238,17 @@ impl Deployer {
         author: &Author,
         stack: &str,
         requested: &GitDeployRequest,
+        env_files: Vec<String>,
         purpose: Purpose,
     ) -> Result<Ready, NodeError> {
-        self.node.view()?;
+        let known = skep_prepare::known_stack(&self.node.view()?, &author.caller.role, stack);
         let remote = self.remote(author, stack, requested).await?;
         let head = remote.head().await?;
         self.hurry_followed_build(stack).await;
         let _turn = self.turn(stack).await;
-        let loaded = self.load_commit(stack, requested, remote, &head).await?;
+        let mut loaded = self.load_commit(stack, requested, remote, &head).await?;
+        let env_files = if env_files.is_empty() { known.env_files.unwrap_or_default() } else { env_files };
+        loaded.bundle.project = Some(StackProject { env_files, ..project_of(&loaded.commit, requested) });
         self.prepare_commit(host, author, stack, requested, loaded, purpose).await
     }
 
@@ -339,7 +349,8 @@ impl Deployer {
             Attempt { result, has_succeeded }
         };
         let (commit, loaded) = completion.load(commit, load).await?;
-        let (bundle, translation) = loaded.map_err(refused)?;
+        let (mut bundle, translation) = loaded.map_err(refused)?;
+        bundle.commit = Some(commit.source.clone());
         if bundle.variables.contains_key(COMMIT_VARIABLE) {
             commit.note_use_of_hash();
         }
@@ -372,10 +383,15 @@ impl Deployer {
         let builder = &Author { label: author.label.clone(), caller: Caller { role, ..author.caller.clone() } };
         let options = &self.without_expired_logins(&stored, requested.options.clone()).await;
         let mut warnings = Vec::new();
+        let mut work = translation.builds_by_host(self.build_hosts(host, &translation.placements_of_builds())?);
+        let (files_of_commit, all_work) = (commit.clone(), work.clone());
+        let (digests, translation) =
+            blocking(move || (builds::digests(&files_of_commit, &translation, &all_work), translation)).await;
+        let wanted = translation.wanted_images(&digests, options.pull);
+        let promotions = self.promote(host, builder, stack, &wanted, purpose).await?;
+        bundle.set_build_inputs(digests, &promotions, &mut work);
         if purpose == Purpose::Deploy {
-            for (place, builds) in
-                translation.builds_by_host(self.build_hosts(host, &translation.placements_of_builds())?)
-            {
+            for (place, builds) in work {
                 let start = |request| host.build(builder, place.node.as_deref(), request);
                 for build in &builds {
                     let log = self.node.timeline_queue().build_of(&build.image);
@@ -417,38 +433,17 @@ impl Deployer {
     }
 }
 
-/// Does the work of [`Deployer::load`], with the variables that the bundle has. Blocks.
-pub(crate) fn load_on(
-    view: &View,
-    mut bundle: Bundle,
-    base: Option<u64>,
-    monitor: Option<Duration>,
-) -> Result<Result<Translation, Problem>, NodeError> {
-    if let Some(number) = base {
-        let gone = || NodeError::BadRequest(format!("the stack {} has no revision {number}", bundle.name));
-        let revision = view.revision(&bundle.name, number).ok_or_else(gone)?;
-        let secret = |id: &_| view.secret(id).map(|secret| secret.data.clone());
-        let config = |id: &_| view.config(id).map(|config| config.data.clone());
-        if let Err(problem) = bundle.complete_from(revision, &secret, &config) {
-            return Ok(Err(problem));
-        }
-    }
-    let stack = bundle.name.clone();
-    bundle.earlier_source = view.current_files(&stack).map(|revision| revision.source.clone());
-    let last_good = view.last_good(&stack).map_or(0, |revision| revision.number);
-    bundle.set_history(volume_names(view), &view.revisions(&stack), last_good);
-    bundle.preview = view.as_preview(&stack).map(|preview| preview.identity());
-    if bundle.is_preview && bundle.preview.is_none() {
-        return Err(NodeError::BadRequest(format!(
-            "{stack} was not deployed, because previews have been switched off"
-        )));
-    }
-    let mut translated = skep_translate::translate(&bundle, monitor);
-    if let (Ok(translation), Some(preview)) = (&mut translated, view.as_preview(&stack)) {
-        translation.requested.private_files_of_production =
-            skep_translate::private_files_in_volumes(&view.revisions(preview.production));
-    }
-    Ok(translated)
+/// Describes a repository as a clone of it would.
+fn project_of(commit: &Commit, requested: &GitDeployRequest) -> StackProject {
+    let folder = commit.project(&requested.address.path).map(|(folder, _)| folder).unwrap_or_default();
+    let recent = [beginning_of(&commit.hash)].into_iter().chain(commit.source.ancestors.iter().cloned());
+    let repository = ProjectRepository {
+        first_commits: BTreeSet::new(),
+        recent_commits: recent.take(RECENT_COMMITS).collect(),
+        addresses: [address_of(&requested.address.url)].into(),
+        path: skep_compose::path::inside(ROOT, &folder).unwrap_or_default().to_owned(),
+    };
+    StackProject { repository: Some(repository), ..StackProject::default() }
 }
 
 /// Loads the project at the request's path. It gets no variable of the daemon, and no file outside the commit. Blocks.

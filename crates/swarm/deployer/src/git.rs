@@ -16,6 +16,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
 use skep_access::git::may_connect;
 use skep_model::admin::access::Role;
+use skep_model::deploys::stack::commit::SourceCommit;
 use skep_model::deploys::stack::git::{GitAddress, GitDeployRequest, Transport};
 use skep_model::text::plain;
 use skep_model::time::in_words;
@@ -102,6 +103,7 @@ impl Head {
 pub(crate) struct Fetched {
     pub(crate) hash: String,
     pub(crate) subject: String,
+    pub(crate) source: SourceCommit,
     /// The output of `git ls-tree -r -t -l -z`.
     pub(crate) listing: Vec<u8>,
     pub(crate) compressed_bytes: u64,
@@ -303,7 +305,10 @@ impl Remote {
         let described = plain(String::from_utf8_lossy(&described.map_err(unfit)?).trim_end());
         let (hash, subject) = described.split_once(' ').unwrap_or((&described, ""));
         let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", hash], LOOK_TIMEOUT).await.map_err(unfit)?;
-        Ok(Fetched { hash: hash.to_owned(), subject: format!("{subject:.200}"), listing, compressed_bytes })
+        let object = self.run(&["cat-file", "commit", hash], LOOK_TIMEOUT).await.map_err(unfit)?;
+        let branch = head.reference.strip_prefix("refs/heads/").unwrap_or_default().to_owned();
+        let source = SourceCommit { branch, ..SourceCommit::parse(hash, &String::from_utf8_lossy(&object)) };
+        Ok(Fetched { hash: hash.to_owned(), subject: format!("{subject:.200}"), source, listing, compressed_bytes })
     }
 }
 

@@ -11,7 +11,7 @@
 //!   git --fetch--> Commit --collect, build--> translate --> Deployment --> admission control
 //! ```
 //!
-//! This crate only does the I/O, and must not know API routes. `translate` turns the Compose files into a stack,
+//! This crate only does the I/O, and must not know API routes. `prepare` turns the Compose files into a stack,
 //! `access::git` checks roles, and `control::following` says when to poll and which commit to try. The crate `forge`
 //! has the protocols of the git servers' APIs.
 //!
@@ -33,7 +33,8 @@ mod git_status;
 mod http;
 mod image_updates;
 mod lfs;
-mod variables;
+mod promotion;
+mod stored_files;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use skep_boxed::boxed;

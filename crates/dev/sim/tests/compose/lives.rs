@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use skep_access::{Consent, Denied};
+use skep_access::{Consent, Denied, Intent};
 use skep_control::dispatch::Assigner;
-use skep_model::data::backup::{BackupTarget, RecoveryKey, Retention, Target};
+use skep_model::data::backup::{BackupTarget, Recovery, RecoveryKey, Retention, Target};
+use skep_model::data::volume::{Volume, VolumeStatus};
 use skep_model::deploys::stack::{Outcome, Phase, Stack};
 use skep_model::resource::{ONLY, Resource};
-use skep_model::services::task::{NEEDS_LABEL, START_SCRIPT_LABEL, Task, TaskState, TaskStatus};
+use skep_model::services::task::{NEEDS_LABEL, SEALED_LABEL, START_SCRIPT_LABEL, Task, TaskState, TaskStatus};
 use skep_model::services::task_error::UNHEALTHY;
 use skep_model::worker::assignment::TaskReport;
 use skep_store::Change;
@@ -70,6 +71,34 @@ fn a_database_gets_only_the_passwords_that_a_deploy_has_changed_and_then_at_ever
         assert_eq!(swarm.deploy(&compose(mariadb(password))), Outcome::Deployed);
         assert!(script(&swarm).is_some_and(|script| script.contains("due='MARIADB_PASSWORD'\n")));
     }
+}
+
+#[test]
+fn a_database_gets_its_own_password_in_data_that_had_another() {
+    let script =
+        |swarm: &Swarm, service| on_host(swarm, service).spec.container.labels.get(START_SCRIPT_LABEL).cloned();
+    let mut copied = deployed(mariadb("old"));
+    let view = copied.view().clone();
+    let volume = view.get::<Volume>("shop_data").expect("it has a home");
+    copied.commit(vec![view.put(volume.with_status(VolumeStatus { has_foreign_data: true, ..volume.status.clone() }))]);
+    assert!(script(&copied, "db").is_some());
+
+    let mut renamed = deployed(mariadb("old"));
+    assert_eq!(renamed.deploy(&compose(json!({"maria": mariadb("new")["db"]}))), Outcome::Deployed);
+    assert!(script(&renamed, "maria").is_some_and(|script| script.contains("due='MARIADB_PASSWORD'\n")));
+}
+
+#[test]
+fn the_tasks_of_a_rehearsal_are_sealed_until_it_is_ended() {
+    let is_sealed = |swarm: &Swarm| on_host(swarm, "web").spec.container.labels.contains_key(SEALED_LABEL);
+    let mut swarm = deployed(json!({"web": {"image": "app", "restart": "on-failure"}}));
+    assert!(!is_sealed(&swarm));
+    swarm.commit(vec![swarm.view().put(Resource::new(ONLY, Recovery { is_rehearsal: true, ..Recovery::default() }))]);
+    assert!(is_sealed(&swarm));
+    let sealed = on_host(&swarm, "web").id.clone();
+    swarm.write(&Intent::EndRehearsal, false);
+    swarm.rest();
+    assert!(!is_sealed(&swarm) && on_host(&swarm, "web").id != sealed);
 }
 
 #[test]

@@ -18,13 +18,13 @@ pub(super) struct Checkout {
     ignored: BTreeSet<String>,
 }
 
-fn git(folder: &str, arguments: &[&str]) -> Option<String> {
+pub(super) fn git(folder: &str, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("git");
     // The setting could name a program to run.
     command
         .arg("-C")
         .arg(system::to_native(folder))
-        .args(["-c", "core.fsmonitor="])
+        .args(["-c", "core.fsmonitor=", "--no-optional-locks"])
         .args(arguments)
         .stdin(Stdio::null());
     let output = command.output().ok().filter(|output| output.status.success())?;

@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use skep_model::containers::reference::Reference;
 use skep_model::monitoring::overview::Tone;
+use skep_model::worker::images::BuildHost;
 use skep_translate::{Build, Bundle, Context, Translation, Upload, UploadPart};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -15,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::display::{Display, FRAME, Form, Row};
 use super::words::short_digests;
 use super::{contents, context};
-use crate::api::{Api, LOGINS, on_node, query};
+use crate::api::{Api, LOGINS, decode, on_node, query};
 use crate::logins;
 use crate::output::{Line, count, to_stderr};
 
@@ -105,12 +106,20 @@ fn next_job(jobs: &[Job]) -> Option<usize> {
     (0..jobs.len()).find(is_ready).filter(|_| running < PARALLEL_BUILDS)
 }
 
+/// The user's choices about builds.
+#[derive(Clone, Copy)]
+pub(super) struct Builds {
+    /// False for a plan, which only looks for the images of other stacks.
+    pub(super) are_run: bool,
+    pub(super) pull: bool,
+}
+
 /// Builds for each architecture on which the services may run, and adds the images to the bundle.
 pub(super) async fn build_all(
     api: &Api,
     translation: &Translation,
     bundle: &mut Bundle,
-    pull: bool,
+    Builds { are_run, pull }: Builds,
     form: Form,
 ) -> anyhow::Result<()> {
     if translation.builds.is_empty() {
@@ -120,9 +129,15 @@ pub(super) async fn build_all(
     let hosts = match api.post(&path, &translation.placements_of_builds()).await {
         // dockerd would build everything before the deploy is refused.
         Err(error) if crate::api::lacks_route(&error) => api.get::<Value>("/skep/stacks").await.map(|_| Vec::new())?,
-        answer => crate::api::decode(&answer?)?,
+        answer => decode(&answer?)?,
     };
-    let work = translation.builds_by_host(hosts);
+    let mut work = translation.builds_by_host(hosts);
+    if bundle.project.is_some() {
+        promote(api, translation, bundle, &mut work, Builds { are_run, pull }).await?;
+    }
+    if !are_run {
+        return Ok(());
+    }
     let is_mixed = work.iter().any(|(host, _)| host.node.is_some());
     for (host, builds) in work {
         if is_mixed && form != Form::Quiet && !host.hostname.is_empty() {
@@ -133,6 +148,31 @@ pub(super) async fn build_all(
         }
     }
     Ok(())
+}
+
+/// Takes the images that other stacks have built from the same inputs, and removes their builds from `work`.
+async fn promote(
+    api: &Api,
+    translation: &Translation,
+    bundle: &mut Bundle,
+    work: &mut Vec<(BuildHost, Vec<Build>)>,
+    builds: Builds,
+) -> anyhow::Result<()> {
+    let commit = bundle.commit.as_ref().map_or("", |commit| &commit.hash);
+    let describe = |build: &Build| upload_of(build).map(|upload| (build.clone(), upload));
+    let read = |parts: &[(String, UploadPart)]| context::sources(parts).map_err(|error| error.to_string());
+    let digests = translation.digests_of_builds(work, commit, &describe, &read);
+    let route = format!("{}/promotions{}", super::path(&bundle.name), if builds.are_run { "" } else { "?plan=1" });
+    let promotions = decode(&api.post(&route, &translation.wanted_images(&digests, builds.pull)).await?)?;
+    bundle.set_build_inputs(digests, &promotions, work);
+    for build in translation.builds.iter().filter(|build| builds.are_run && promotions.contains_key(&build.service)) {
+        super::warn(&add_tags(api, build).await);
+    }
+    Ok(())
+}
+
+fn upload_of(build: &Build) -> Result<Upload, String> {
+    Upload::of(build, &|paths| context::first_text(paths).map_err(|error| error.to_string()))
 }
 
 /// Returns the ids of the images by service. The first failure cancels the other builds.
@@ -228,8 +268,7 @@ async fn run(
     let build = &builds[0];
     let secret_bytes: usize = build.secrets.values().map(|secret| secret.0.len()).sum();
     anyhow::ensure!(secret_bytes <= MAX_SECRET_BYTES, "the secrets of the build have more than 128 KiB");
-    let upload = Upload::of(build, &|paths| context::first_text(paths).map_err(|error| error.to_string()));
-    let upload = upload.map_err(anyhow::Error::msg)?;
+    let upload = upload_of(build).map_err(anyhow::Error::msg)?;
     let parameters = upload.query(build, &Vec::from_iter(builds.iter().map(|build| build.image.clone())), pull);
     let parameters = query(&Vec::from_iter(parameters.iter().map(|(name, value)| (*name, value.as_str()))));
     let logins = logins::named_in(&names_of_images(&upload, build));
@@ -266,15 +305,27 @@ async fn run(
     }
     let id = output.id.context("the daemon ended the build without an image")?;
     let mut warnings = Vec::new();
-    // No task depends on these names, and an operator may not give them.
-    for tag in builds.iter().flat_map(|build| &build.tags) {
-        if node.is_some() {
-            warnings.push(format!("only an image that the manager builds gets the name {tag}"));
-        } else if let Err(error) = add_tag(api, &builds[0].image, tag).await {
-            warnings.push(format!("the image of {} did not get the name {tag}: {error:#}", builds[0].service));
+    for build in builds {
+        match node {
+            Some(_) => warnings.extend(
+                build.tags.iter().map(|tag| format!("only an image that the manager builds gets the name {tag}")),
+            ),
+            None => warnings.extend(add_tags(api, build).await),
         }
     }
     Ok((id, warnings))
+}
+
+/// Returns a warning for each name that the image did not get. No task depends on them, and an operator may not give
+/// them.
+async fn add_tags(api: &Api, build: &Build) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for tag in &build.tags {
+        if let Err(error) = add_tag(api, &build.image, tag).await {
+            warnings.push(format!("the image of {} did not get the name {tag}: {error:#}", build.service));
+        }
+    }
+    warnings
 }
 
 async fn add_tag(api: &Api, image: &str, tag: &str) -> anyhow::Result<()> {

@@ -13,6 +13,7 @@ use skep_model::monitoring::overview::Tone;
 use tokio::time::sleep;
 
 use super::flags::WaitFlags;
+use super::last_deploys::{LastDeploy, LastDeploys};
 use super::watch::{RETRY_PERIOD, UNKNOWN, Watcher};
 use super::{path, words};
 use crate::api::{Api, PATIENCE, decode, is_temporary, query, refusal};
@@ -37,7 +38,8 @@ pub(super) struct Change {
     pub(super) short_body: Option<Bytes>,
     /// Absolute paths of the project's data, which is not in the body.
     pub(super) local_data: Vec<String>,
-    pub(super) replaces_data: bool,
+    /// See [`super::project::Project::memory`].
+    pub(super) memory: Option<(LastDeploys, LastDeploy)>,
     /// True if the user must confirm the plan.
     pub(super) asks: bool,
 }
@@ -73,34 +75,7 @@ impl Change {
                 reply => break reply?,
             }
         };
-        // A daemon of 0.2.0 has no plan for data, and would take what is not in the body for deleted.
-        let is_old = decode::<serde_json::Value>(&reply)?.get("Data").is_none();
-        anyhow::ensure!(
-            !is_old || self.parameters.iter().all(|(name, _)| *name != "service"),
-            "the manager runs skep 0.2.0, which would deploy all services: upgrade the swarm first"
-        );
-        if let Some((flag, _)) =
-            self.parameters.iter().find(|(name, _)| is_old && ["scale", "force-recreate"].contains(name))
-        {
-            anyhow::bail!("the manager runs skep 0.2.0, which has no --{flag}: upgrade the swarm first");
-        }
-        if !self.local_data.is_empty() && is_old {
-            anyhow::bail!(
-                "nothing was deployed, because the manager runs skep 0.2.0, which cannot tell that {} is data: \
-                 upgrade the swarm first",
-                self.local_data.join(", ")
-            );
-        }
-        let plan: StackPlan = decode(&reply)?;
-        anyhow::ensure!(
-            !self.replaces_data || !plan.data.changes.is_empty(),
-            "the manager's release of skep cannot roll data back: upgrade the swarm first"
-        );
-        anyhow::ensure!(
-            plan.revision == 0 || plan.data.is_tried || !self.parameters.contains(&("try", "1".to_owned())),
-            "the manager's release of skep cannot try a release on a copy: upgrade the swarm first"
-        );
-        Ok(plan)
+        decode(&reply)
     }
 
     /// Prints the plan, and returns the exit code.
@@ -159,7 +134,9 @@ impl Change {
                 return Ok(UNKNOWN);
             }
         };
+        self.memory.take().into_iter().for_each(|(earlier, deploy)| earlier.add(deploy));
         warn(&Vec::from_iter(reply.warnings.iter().filter(|warning| !plan.warnings.contains(warning)).cloned()));
+        // The branch may have moved since the plan.
         if !reply.commit.is_empty() {
             watcher.print(&[Line::text(&format!("The files are those of the commit {:.12}.", reply.commit))]);
         }

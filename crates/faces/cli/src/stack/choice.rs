@@ -7,10 +7,11 @@ use skep_compose::Options;
 use skep_model::deploys::stack::previews::stack_name;
 use skep_model::monitoring::overview::StackRow;
 
+use super::folder::Folder;
 use crate::api::Api;
 use crate::complete;
 use crate::context::Daemon;
-use crate::disk;
+use crate::disk::{self, Disk};
 use crate::names::name_of_project;
 use crate::system::to_slashes;
 
@@ -21,7 +22,7 @@ pub(crate) struct StackChoice {
     /// Name of the stack [default: that of the project in this folder]
     #[arg(short, long = "stack", alias = "project-name", value_name = "NAME", value_parser = project_name)]
     #[arg(add = complete::deployed_stacks())]
-    project_name: Option<String>,
+    pub(super) project_name: Option<String>,
     /// Compose file; may be repeated
     #[arg(short, long, value_hint = ValueHint::FilePath)]
     file: Vec<String>,
@@ -33,7 +34,7 @@ pub(crate) struct StackChoice {
     project_directory: Option<String>,
     /// Work on this preview of the stack
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), add = complete::previews())]
-    preview: Option<String>,
+    pub(super) preview: Option<String>,
 }
 
 /// `docker compose run` has `-p` for ports.
@@ -46,6 +47,15 @@ impl StackChoice {
     pub(crate) fn name(&self) -> anyhow::Result<String> {
         let stack = self.project_name.clone().map_or_else(|| name_of_project(&self.options()?), Ok)?;
         Ok(self.preview.as_ref().map(|name| stack_name(&stack, name)).unwrap_or(stack))
+    }
+
+    /// Refuses a change of a stack or on a swarm that is only guessed, and is not that of this folder's last deploy.
+    pub(super) async fn check_change(&self, api: &Api) -> anyhow::Result<()> {
+        if self.project_name.is_some() && api.swarm.is_named {
+            return Ok(());
+        }
+        let options = Options { name: self.project_name.clone(), ..self.options()? };
+        Folder::read(api, &Disk::default(), &options).await?.map_or(Ok(()), |folder| folder.check_change(api))
     }
 
     /// Whether no flag chooses the project, so that the working directory does.
@@ -91,9 +101,16 @@ pub struct StackName {
 
 impl StackName {
     pub(super) fn name(self) -> anyhow::Result<String> {
+        self.choice()?.name()
+    }
+
+    pub(super) fn choice(self) -> anyhow::Result<StackChoice> {
         anyhow::ensure!(self.stack.is_none() || self.project_name.is_none(), "name the stack only once");
-        StackChoice { project_name: self.stack.or(self.project_name), preview: self.preview, ..StackChoice::default() }
-            .name()
+        Ok(StackChoice {
+            project_name: self.stack.or(self.project_name),
+            preview: self.preview,
+            ..StackChoice::default()
+        })
     }
 
     /// With -p, the first word is no stack. Removes and returns it.
@@ -121,8 +138,18 @@ pub struct OnStack<T: Args> {
 }
 
 impl<T: Args> OnStack<T> {
-    pub(super) fn announced(self) -> anyhow::Result<Self> {
-        self.daemon.announce().and(Ok(self))
+    /// Performs a command that changes the stack.
+    pub(super) async fn change<R>(
+        self,
+        work: impl AsyncFnOnce(&Api, &str, T) -> anyhow::Result<R>,
+    ) -> anyhow::Result<R> {
+        self.daemon.announce()?;
+        let choice = self.choice.clone();
+        self.perform(async |api: &Api, stack: &str, flags| {
+            Box::pin(choice.check_change(api)).await?;
+            work(api, stack, flags).await
+        })
+        .await
     }
 
     pub(super) async fn perform<R>(

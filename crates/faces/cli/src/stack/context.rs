@@ -1,12 +1,14 @@
 //! Packs the folders of a build into one tar archive, without the files that `.dockerignore` excludes.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use skep_build::pattern::{Excludes, ignore_patterns};
 use skep_build::text::decode;
-use skep_translate::UploadPart;
+use skep_model::containers::secret::SecretBytes;
+use skep_translate::{SourceItem, Sources, UploadPart};
 use tar::{Builder, EntryType, Header};
 
 use super::contents::{Content, Contents, naming};
@@ -47,6 +49,26 @@ pub(super) fn list(parts: &[(String, UploadPart)]) -> io::Result<(Vec<u8>, Conte
     Ok((listing, contents))
 }
 
+/// Returns the entries of the same archive, as far as git would keep them. Blocks.
+pub(super) fn sources(parts: &[(String, UploadPart)]) -> io::Result<Sources> {
+    let (listing, _) = list(parts)?;
+    let mut sources = Sources::new();
+    for entry in tar::Archive::new(listing.as_slice()).entries()? {
+        let mut entry = entry?;
+        let item = match entry.header().entry_type() {
+            EntryType::Directory => SourceItem::Folder,
+            EntryType::Symlink => SourceItem::Link(entry.link_name_bytes().unwrap_or_default().into_owned()),
+            _ => {
+                let mut sha256 = [0; 32];
+                entry.read_exact(&mut sha256)?;
+                SourceItem::File { is_executable: entry.header().mode()? & 0o100 != 0, sha256 }
+            }
+        };
+        sources.insert(entry.path_bytes().into_owned(), item);
+    }
+    Ok(sources)
+}
+
 type AddFile<'a> = dyn FnMut(&mut Builder<&mut dyn Write>, Header, &Path, Content) -> io::Result<()> + 'a;
 
 fn write(parts: &[(String, UploadPart)], output: &mut dyn Write, add_file: &mut AddFile<'_>) -> io::Result<()> {
@@ -54,7 +76,7 @@ fn write(parts: &[(String, UploadPart)], output: &mut dyn Write, add_file: &mut 
     for (folder, part) in parts {
         archive.append_data(&mut header(EntryType::Directory, 0o755, 0), folder, io::empty())?;
         match part {
-            UploadPart::Folder { path, ignore_files, always_ignored } => {
+            UploadPart::Folder { path, ignore_files, always_ignored, replaced } => {
                 let text = first_text(ignore_files)?.unwrap_or_default();
                 let ignored = ignore_patterns(&format!("{}\n{always_ignored}", decode(&text)));
                 let exceptions = Vec::from_iter(ignored.iter().filter_map(|pattern| pattern.strip_prefix('!')));
@@ -66,6 +88,7 @@ fn write(parts: &[(String, UploadPart)], output: &mut dyn Write, add_file: &mut 
                     folder,
                     excludes,
                     exceptions,
+                    replaced,
                     pending: Vec::new(),
                 }
                 .add_children(Path::new(""))?;
@@ -102,6 +125,8 @@ struct Walk<'a, 'b> {
     excludes: Excludes,
     /// The patterns that include a path again.
     exceptions: Vec<&'a str>,
+    /// Other contents for some files, by relative path.
+    replaced: &'a BTreeMap<String, SecretBytes>,
     /// Excluded folders above the present path. They are written only if something in them is.
     pending: Vec<(PathBuf, Header)>,
 }
@@ -135,6 +160,9 @@ impl Walk<'_, '_> {
             }
             self.add_children(relative)?;
             self.pending.pop();
+        } else if let Some(content) = self.replaced.get(&text).filter(|_| !is_excluded) {
+            self.add_pending()?;
+            (self.add_file)(self.archive, header, &name, Content::Bytes(content.0.clone()))?;
         } else if !is_excluded && metadata.is_symlink() {
             self.add_pending()?;
             header.set_entry_type(EntryType::Symlink);
@@ -180,7 +208,12 @@ mod tests {
         std::os::unix::fs::symlink("/etc", folder.path().join("link")).unwrap();
         let root = folder.path().to_str().unwrap();
         let ignore_files = vec![format!("{root}/{dockerfile}.dockerignore"), format!("{root}/.dockerignore")];
-        let part = UploadPart::Folder { path: root.to_owned(), ignore_files, always_ignored: String::new() };
+        let part = UploadPart::Folder {
+            path: root.to_owned(),
+            ignore_files,
+            always_ignored: String::new(),
+            replaced: [].into(),
+        };
         let mut bytes = Vec::new();
         pack(&[("c".to_owned(), part)], &mut bytes).unwrap();
         let mut archive = tar::Archive::new(bytes.as_slice());
@@ -201,6 +234,24 @@ mod tests {
         ];
         assert_eq!(packed(&files, "Dockerfile"), ["c", "c/app", "c/data", "c/data/a", "c/data/a/keep", "c/link"]);
         assert_eq!(packed(&files, "other"), ["c", "c/.env"]);
+    }
+
+    #[test]
+    fn a_context_has_the_env_file_of_its_stack_in_place_of_dot_env() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(".env"), "KEY=live").unwrap();
+        let (path, replaced) =
+            (folder.path().display().to_string(), [(".env".to_owned(), SecretBytes("KEY=test".into()))]);
+        let part = UploadPart::Folder {
+            path,
+            ignore_files: Vec::new(),
+            always_ignored: String::new(),
+            replaced: replaced.into(),
+        };
+        let mut bytes = Vec::new();
+        pack(&[("c".to_owned(), part)], &mut bytes).unwrap();
+        let text = String::from_utf8_lossy(&bytes);
+        assert!(text.contains("KEY=test") && !text.contains("KEY=live"));
     }
 
     #[test]

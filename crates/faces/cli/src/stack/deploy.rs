@@ -8,6 +8,7 @@ use skep_api::stack::GitRequest;
 use skep_compose::{Files, limits};
 use skep_model::deploys::stack::previews::stack_name;
 
+use super::build::Builds;
 use super::change::{Change, warn};
 use super::display::Form;
 use super::flags::{FollowFlags, InputFlags, ProjectFlags, WaitFlags};
@@ -35,6 +36,7 @@ Examples:
   skep deploy --try                                      first on a sealed copy with production's data
   skep deploy web                                        one service, with those that it depends on
   skep deploy --preview fix-cart                         a disposable copy with its own domain and data
+  skep deploy -p staging --env-file staging.env          a second stack, with its own variables and data
   skep deploy --scale web=3                              with three replicas of web
   skep deploy --pull                                     with the newest image of each tag
   skep deploy -f compose.yaml -f prod.yaml -p shop       merged files, as the stack shop
@@ -88,7 +90,7 @@ pub struct DeployFlags {
     /// Do without the try that the label skep.try=always asks for
     #[arg(long, conflicts_with = "tries")]
     no_try: bool,
-    /// Do not ask before a database's data is moved to a new major version
+    /// Do not ask before an older commit is deployed, or a database is moved to a new major version
     #[arg(short, long)]
     yes: bool,
     /// Refuse the deploy if the stack has changed since the plan that printed this basis
@@ -164,7 +166,8 @@ pub(super) async fn plan(api: &Api, flags: &PlanFlags) -> anyhow::Result<u8> {
 }
 
 pub(super) fn config(flags: &ConfigFlags) -> anyhow::Result<()> {
-    let project = skep_compose::load(&Disk::default(), &flags.project.options()?)?;
+    let (disk, options) = (Disk::default(), flags.project.options()?);
+    let project = skep_compose::load(&skep_translate::WithEnvFiles::new(&disk, &options, false)?, &options)?;
     warn(&Vec::from_iter(project.warnings.iter().map(ToString::to_string)));
     let text = match flags.format {
         Syntax::Yaml => project.to_yaml(),
@@ -183,20 +186,22 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
     parameters.extend(input.scale.iter().map(|count| ("scale", count.clone())));
     parameters.extend(input.services.iter().map(|name| ("service", name.clone())));
     parameters.extend(input.no_deps.then(|| ("no-deps", "1".to_owned())));
-    let (disk, mut options) = (Disk::default(), input.project.options()?);
+    let (disk, options) = (Disk::default(), input.project.options()?);
+    let mut preview = None;
     if let Some(name) = &input.preview {
         let production = options.name.clone().map_or_else(|| skep_compose::project_name(&disk, &options), Ok)?;
-        let stack = options.name.insert(stack_name(&production, name));
+        let stack = preview.insert(stack_name(&production, name));
         ensure!(variables::fetch(api, stack).await?.preview.is_some(), previews::are_off(&production));
     }
-    if let (Some(url), Some(stack)) = (&input.git, &options.name) {
+    if let (Some(url), Some(stack)) = (&input.git, preview.as_ref().or(options.name.as_ref())) {
         let request = git_request(url, input, follow)?;
+        let given = options.env_files.iter().map(|file| skep_compose::path::join(&options.working_directory, file));
+        let env_files = skep_translate::env_files_from(&options.working_directory, given);
+        parameters.extend(env_files.into_iter().map(|file| ("env-file", file)));
         if form != Form::Quiet {
             to_stderr(&[Line::text("The swarm is fetching the repository.")]);
         }
         return Ok(Change {
-            replaces_data: false,
-            asks: false,
             stack: stack.clone(),
             routes: ["git/plan", "git"],
             parameters,
@@ -206,23 +211,20 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
                 String::new()
             },
             body: serde_json::to_vec(&request)?.into(),
-            local_data: Vec::new(),
-            short_body: None,
+            ..Change::default()
         });
     }
-    let mut project = Project::read(api, &disk, options, input.no_build).await?;
+    let mut project = Project::read(api, &disk, options, preview, input.no_build).await?;
     if form != Form::Quiet {
         to_stderr(&Vec::from_iter(project.remarks.iter().map(|remark| Line::text(remark))));
     }
-    if builds {
-        project.build(api, input.pull, form).await?;
-    }
-    let Project { bundle, translation, .. } = project;
+    project.build(api, Builds { are_run: builds, pull: input.pull }, form).await?;
+    let Project { bundle, translation, memory, .. } = project;
     let services = translation.requested.services.values();
     let images = Vec::from_iter(services.map(|service| service.spec.task.container.image.as_str()));
     Ok(Change {
-        replaces_data: false,
         asks: false,
+        memory,
         routes: ["plan", "deploy"],
         parameters,
         logins: if input.with_registry_auth { logins::for_images(&images) } else { String::new() },

@@ -27,7 +27,7 @@ pub(super) struct ProjectFlags {
     /// Enable the services of a profile; may be repeated, and '' is none [default: those of the last deploy]
     #[arg(long = "profile", value_name = "PROFILE", add = complete::profiles(), help_heading = PROJECT)]
     pub(super) profiles: Vec<String>,
-    /// File with the values of variables; may be repeated [default: .env]
+    /// File that stands for .env everywhere; may be repeated [default: that of the stack's last deploy, else .env]
     #[arg(long = "env-file", value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = PROJECT)]
     pub(super) env_files: Vec<String>,
     /// Folder at which relative paths begin [default: that of the first file]
@@ -97,7 +97,7 @@ pub(super) struct InputFlags {
 
 #[derive(Args)]
 pub(super) struct LeaveFlag {
-    /// Give up what a refusal has named: a volume, a folder, a ./path of the project or a variable. No data is deleted
+    /// Give up what a refusal has named: a volume, a folder, a ./path of the project, or a variable's or key's value. No data is deleted
     #[arg(long, value_name = "NAME", add = complete::volumes(), help_heading = DATA)]
     give_up: Vec<String>,
     /// An earlier form of --give-up

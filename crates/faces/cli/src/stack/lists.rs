@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use skep_api::node::Node;
 use skep_api::service::Service;
 use skep_api::task::Task;
-use skep_model::monitoring::overview::{RevisionRow, StackDetail, StackMember, StackRow, Tone};
+use skep_model::deploys::stack::commit::describe;
+use skep_model::monitoring::overview::{CommitRow, RevisionRow, StackDetail, StackMember, StackRow, Tone};
 
 use super::members::{self, has_ended};
 use super::words::short_digests;
@@ -29,10 +30,12 @@ pub(super) async fn stacks(api: &Api, list: &List) -> anyhow::Result<()> {
             "Deployed": time::relative(&stack.deployed_at),
             "DeployedAt": stack.deployed_at,
             "By": stack.author,
+            "Commit": stack.commit.as_ref().map(CommitRow::describe).unwrap_or_default(),
             "Follows": stack.git.as_ref().map_or("", |git| &git.url),
         })
     };
     let mut columns = vec!["Name", "State", "Revision", "Services", "Tasks", "Deployed", "By"];
+    columns.extend(stacks.iter().any(|stack| stack.commit.is_some()).then_some("Commit"));
     columns.extend(stacks.iter().any(|stack| stack.git.is_some()).then_some("Follows"));
     list.print_values(&columns, stacks.iter().map(row).collect())?;
     let unwell = stacks.iter().filter(|stack| list.is_for_people() && !stack.health.summary.is_empty());
@@ -60,7 +63,12 @@ pub(super) async fn history(api: &Api, stack: &str, list: &List) -> anyhow::Resu
             "By": revision.author,
             "Origin": revision.origin,
             "Commit": revision.commit,
-            "Description": format!("{:.8} {}", revision.commit, revision.description).trim(),
+            "Branch": revision.branch,
+            "Uncommitted": revision.has_changes,
+            "Description": match revision.commit.as_str() {
+                "" => revision.description.clone(),
+                hash => format!("{}: {}", describe(hash, &revision.branch, revision.has_changes), revision.description),
+            },
             "Changed": changed.join(","),
         })
     };

@@ -74,10 +74,10 @@ pub struct Force {
 impl PreviewCommand {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self {
-            Self::Enable(command) => command.announced()?.perform(enable).await,
+            Self::Enable(command) => command.change(enable).await,
             Self::Ls(command) => command.perform(list).await,
-            Self::Rm(command) => command.announced()?.perform(remove).await,
-            Self::Disable(command) => command.announced()?.perform(disable).await,
+            Self::Rm(command) => command.change(remove).await,
+            Self::Disable(command) => command.change(disable).await,
         }
     }
 }

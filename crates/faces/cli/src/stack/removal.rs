@@ -20,8 +20,8 @@ pub(super) async fn confirm(api: &Api, stacks: &[String], is_forced: bool) -> an
         sentences.push(match is_preview(api, stack).await {
             true => format!("This removes the preview {stack} with its variables and volumes."),
             false => format!(
-                "This removes the services, networks, secrets, configs, history and branch previews of {stack}. Its \
-                 volumes and the variables of `skep env` stay."
+                "This removes the services, networks and branch previews of {stack}. Its volumes and the variables of \
+                 `skep env` stay. Its history, secrets and env files stay only if it has volumes."
             ),
         });
     }

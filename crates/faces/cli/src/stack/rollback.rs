@@ -46,7 +46,9 @@ impl RollbackFlags {
     pub(super) async fn run(self, api: &Api) -> anyhow::Result<u8> {
         let Self { mut stack, revision, dry_run, rollback_writers, with_data, force, basis, leave, wait } = self;
         let revision = if revision.is_none() { stack.take_revision(api).await? } else { revision };
-        let stack = stack.name()?;
+        let choice = stack.choice()?;
+        let stack = choice.name()?;
+        choice.check_change(api).await?;
         // The default is fixed first, so that a repeated request cannot mean another revision.
         let revision = match revision {
             None => Some(api.get::<StackDetail>(&path(&stack)).await?.rollback_to).filter(|number| *number > 0),
@@ -63,7 +65,6 @@ impl RollbackFlags {
             stack,
             routes: ["rollback/plan", "rollback"],
             parameters,
-            replaces_data: with_data,
             asks: with_data && !force,
             ..Change::default()
         };

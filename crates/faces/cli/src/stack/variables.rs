@@ -86,8 +86,8 @@ impl EnvCommand {
     pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
         match self {
             Self::Ls(command) => command.perform(list).await.map(|()| ExitCode::SUCCESS),
-            Self::Set(command) => command.announced()?.perform(set).await.map(ExitCode::from),
-            Self::Unset(command) => command.announced()?.perform(unset).await.map(ExitCode::from),
+            Self::Set(command) => command.change(set).await.map(ExitCode::from),
+            Self::Unset(command) => command.change(unset).await.map(ExitCode::from),
         }
     }
 }
@@ -123,14 +123,19 @@ async fn list(api: &Api, stack: &str, list: List) -> anyhow::Result<()> {
         let is_known = of_folder.is_ok_and(|name| name == stack) || stacks.iter().any(|row| row.name == stack);
         ensure!(is_known, "there is no stack {stack}: see `skep stack ls`");
     }
+    let waiting = Vec::from_iter(variables.iter().filter(|row| row.waiting).map(|row| row.name.as_str())).join(", ");
     let row = |row: VariableRow| {
         let hidden = if row.secret { "(secret)" } else { HIDDEN };
         let origin = if row.origin.is_empty() { "the stack" } else { &row.origin };
-        json!({ "Name": row.name, "Value": row.value.as_deref().unwrap_or(hidden), "From": origin, "Secret": row.secret })
+        let value = row.value.as_deref().unwrap_or(hidden);
+        json!({ "Name": row.name, "Value": value, "From": origin, "Secret": row.secret, "Waiting": row.waiting })
     };
     list.print_values(&["Name", "Value", "From"], variables.into_iter().map(row).collect())?;
     if revision == 0 && list.is_for_people() {
         to_stderr(&[not_deployed(stack)]);
+    }
+    if !waiting.is_empty() && list.is_for_people() {
+        to_stderr(&[Line::text(&format!("The services get these values with the next deploy: {waiting}."))]);
     }
     Ok(())
 }
@@ -191,10 +196,15 @@ async fn unset(api: &Api, stack: &str, flags: UnsetFlags) -> anyhow::Result<u8> 
 async fn submit(api: &Api, stack: &str, mut asked: VariableChange, flags: ReleaseFlags) -> anyhow::Result<u8> {
     asked.no_deploy = flags.no_deploy;
     let routes = ["variables/plan", "variables"];
-    if fetch(api, stack).await?.revision == 0 {
+    let list = fetch(api, stack).await?;
+    if list.revision == 0 || list.taken_down {
         let route = if flags.dry_run { routes[0] } else { routes[1] };
         api.post(&format!("{}/{route}", path(stack)), &asked).await?;
-        to_stderr(&[Line::text(if flags.dry_run { "Nothing was changed." } else { "Stored." }), not_deployed(stack)]);
+        let when = match list.taken_down {
+            true => Line::text(&format!("{stack} is taken down, so its services get the change with `skep deploy`.")),
+            false => not_deployed(stack),
+        };
+        to_stderr(&[Line::text(if flags.dry_run { "Nothing was changed." } else { "Stored." }), when]);
         return Ok(0);
     }
     let change =

@@ -72,7 +72,7 @@ pub enum Verb {
     Start(OnStack<StartFlags>),
     /// Look for newer images, which the next deploy takes
     Pull(OnStack<Services>),
-    /// Remove the project's stack; its volumes stay
+    /// Remove the project's services; its volumes stay, and with them its history
     #[command(after_help = "Examples:
   skep down
   skep down -p shop    outside the project's folder")]
@@ -99,11 +99,11 @@ impl Verb {
                     .await;
             }
             Self::Cp(verb) => verb.perform_awake(copy::run).await?,
-            Self::Restart(verb) => verb.announced()?.perform(lifecycle::restart).await?,
-            Self::Stop(verb) => verb.announced()?.perform(lifecycle::stop).await?,
-            Self::Start(verb) => verb.announced()?.perform(lifecycle::start).await?,
-            Self::Pull(verb) => verb.announced()?.perform(lifecycle::pull).await?,
-            Self::Down(verb) => verb.announced()?.perform(down::run).await?,
+            Self::Restart(verb) => verb.change(lifecycle::restart).await?,
+            Self::Stop(verb) => verb.change(lifecycle::stop).await?,
+            Self::Start(verb) => verb.change(lifecycle::start).await?,
+            Self::Pull(verb) => verb.change(lifecycle::pull).await?,
+            Self::Down(verb) => verb.change(down::run).await?,
         }
         Ok(ExitCode::SUCCESS)
     }

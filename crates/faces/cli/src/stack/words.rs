@@ -27,7 +27,8 @@ pub(super) fn data(plan: &DataPlan) -> Vec<Line> {
     let changes = plan.changes.iter().map(|sentence| Line::new(Tone::Warning, "  ! data    ", sentence));
     let notes = plan.notes.iter().map(|sentence| Line::text(&format!("  = data    {sentence}")));
     let tried = plan.is_tried.then(|| Line::text("  The release is first tried on a sealed copy of the stack."));
-    changes.chain(notes).chain(tried).collect()
+    let remarks = plan.remarks.iter().map(|sentence| Line::text(&format!("  {sentence}")));
+    remarks.chain(changes).chain(notes).chain(tried).collect()
 }
 
 pub(super) fn services(plans: &[ServicePlan]) -> Vec<Line> {
@@ -163,6 +164,9 @@ pub(crate) fn detail(detail: &StackDetail) -> Vec<Line> {
         number => format!("{number}, by {} {}", stack.author, time::relative(&stack.deployed_at)),
     };
     add(&mut lines, "revision", &revision);
+    if let Some(commit) = &stack.commit {
+        add(&mut lines, "commit", &format!("{}: {}", commit.describe(), commit.subject));
+    }
     add(&mut lines, "edited", if stack.edited { "since that revision; the next deploy overwrites it" } else { "" });
     if detail.rollback_to > 0 {
         add(&mut lines, "rollback", &format!("returns to revision {}", detail.rollback_to));
@@ -173,7 +177,8 @@ pub(crate) fn detail(detail: &StackDetail) -> Vec<Line> {
         let source = source.trim_end_matches('#');
         let after = if git.waits_for_ci { ", after CI" } else { "" };
         add(&mut lines, "follows", &format!("{source}, every {} s, as {}{after}", git.interval_seconds, git.author));
-        add(&mut lines, "commit", &git.commit);
+        let is_running = stack.commit.as_ref().is_some_and(|running| running.hash == git.commit);
+        add(&mut lines, "last seen", if is_running { "" } else { &git.commit });
         add(&mut lines, "building", &git.building);
         add(&mut lines, "waiting", &git.waiting);
         add(&mut lines, "git error", &git.error);

@@ -8,6 +8,7 @@ mod form_payload;
 mod git;
 mod previews;
 pub(super) mod progress;
+mod projects;
 mod sites;
 mod variables;
 
@@ -46,8 +47,8 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/skep/stacks/{name}", Need::Read, inspect)
             .manual(doc("Describes a stack's services, routes, volumes and health.").returns::<StackDetail>()),
         delete("/skep/stacks/{name}", Need::Stack, remove).manual(
-            doc("Removes a stack with its history. Its volumes stay, unless it is a preview.")
-                .query("wait", "With `1`, the response comes when the stack is gone, or fails after 10 minutes.")
+            doc("Removes a stack's services. Unless it is a preview, its volumes stay, and with them its history.")
+                .query("wait", "With `1`, the response comes when the services are gone, or fails after 10 minutes.")
                 .status(204),
         ),
         get("/skep/stacks/{name}/history", Need::Read, history)
@@ -73,6 +74,7 @@ pub(crate) fn routes() -> Vec<Route> {
         progress::routes(),
         git::routes(),
         previews::routes(),
+        projects::routes(),
         sites::routes(),
         variables::routes(),
     ]

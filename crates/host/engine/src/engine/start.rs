@@ -15,6 +15,7 @@ use std::time::Instant;
 
 use skep_model::services::service::Protocol;
 use skep_model::services::storage::is_system_path;
+use skep_model::services::task::SEALED_LABEL;
 use skep_model::worker::sandbox::{EndpointRequest, NetworkMode, PublishRequest, Sandbox, SandboxRequest};
 use skep_os::{locked, try_blocking};
 
@@ -336,6 +337,7 @@ impl Engine {
             mode,
             is_task: record.task.is_some(),
             is_pod: record.setup().is_some(),
+            is_sealed: record.task.is_some() && record.config.labels.contains_key(SEALED_LABEL),
             endpoints,
             publish: publishes(record)?,
             dns: host.dns.clone(),

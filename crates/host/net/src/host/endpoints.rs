@@ -17,7 +17,7 @@ use crate::bridge::{INTERFACE_PREFIX, Stored, driver, macvlan, plugin};
 use crate::conntrack::Conntrack;
 use crate::dataplane::{Attachment, LinkRole};
 use crate::error::{Context, NetError, Result};
-use crate::host::{Host, OverlayInfo, PodLink};
+use crate::host::{Host, OverlayInfo};
 use crate::link::{Namespace, Route};
 use crate::publish::Target;
 use crate::sandbox::{Endpoint, EndpointKind, Record};
@@ -262,10 +262,7 @@ impl Host {
             let network = info.name.clone();
             return Err(NetError::AlreadyConnected { container, network });
         }
-        let gateway = match self.state().pod_link {
-            PodLink::Present(subnet) if record.request.is_pod && info.has_pods => Some(pod_gateway(subnet)),
-            _ => None,
-        };
+        let gateway = self.state().pod_subnet().filter(|_| record.request.is_pod && info.has_pods).map(pod_gateway);
         let endpoint = EndpointInfo {
             network_id: id.clone(),
             network_name: info.name.clone(),

@@ -23,6 +23,10 @@ use crate::sandbox::HostNames;
 const PLAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl State {
+    pub(super) fn pod_subnet(&self) -> Option<Ipv4Net> {
+        if let PodLink::Present(subnet) = self.pod_link { Some(subnet) } else { None }
+    }
+
     /// The pods' link has the options of `docker_gwbridge`, which is the way out of all other tasks.
     pub(super) fn bridges(&self, tag: &str) -> Vec<rules::Bridge> {
         let mut bridges = Vec::from_iter(self.networks.all().filter_map(Stored::rules));

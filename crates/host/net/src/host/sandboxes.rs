@@ -29,7 +29,7 @@ use crate::error::{Context, NetError, Result};
 use crate::host::Host;
 use crate::link::Namespace;
 use crate::pod_gateway::host_id;
-use crate::sandbox::{ContainerNames, Endpoint, EndpointKind, Reach, Record, files, pod_files};
+use crate::sandbox::{ContainerNames, Endpoint, EndpointKind, Reach, Record, files, pod_files, seal};
 
 /// Time that the kernel gets to remove the interfaces of a deleted namespace.
 const SWEEP_DELAY: Duration = Duration::from_secs(2);
@@ -133,6 +133,12 @@ impl Host {
             }
         }
         self.route(record, &namespace).await?;
+        if record.request.is_sealed {
+            let (inside, sealed, pods) = (namespace.clone(), record.clone(), self.state().pod_subnet());
+            blocking(move || seal::apply(&inside, &sealed, pods))
+                .await
+                .context(|| format!("seal the network of container {}", record.request.container_name))?;
+        }
         self.start_resolver(record, &namespace).await?;
         record.save(&self.records_path()).context(|| "write the record of a sandbox".to_owned())
     }

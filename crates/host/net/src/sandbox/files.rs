@@ -159,6 +159,7 @@ mod tests {
             mode: NetworkMode::Private,
             is_task: false,
             is_pod: false,
+            is_sealed: false,
             endpoints: vec![],
             publish: vec![],
             dns: vec![],

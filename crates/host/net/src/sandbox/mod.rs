@@ -8,6 +8,7 @@ pub(crate) mod files;
 mod names;
 pub(crate) mod pod_files;
 mod record;
+pub(crate) mod seal;
 
 pub(crate) use names::{ContainerNames, HostNames, HostResolv, Reach, Zones, zone_of};
 pub(crate) use record::{Endpoint, EndpointKind, Record};

@@ -129,6 +129,7 @@ pub fn request(n: u8, name: &str, networks: &[&str]) -> SandboxRequest {
         mode: NetworkMode::Private,
         is_task: false,
         is_pod: false,
+        is_sealed: false,
         endpoints: networks.iter().map(|network| endpoint(network)).collect(),
         publish: vec![],
         dns: vec![],

@@ -392,11 +392,7 @@ impl Swarm {
             );
         }
         let (content, stack) = (revision.content.clone(), self.view().get::<Stack>("shop").unwrap());
-        let wanted = Resource::with_status(
-            "shop",
-            Stack { wanted: number, is_edited: false, is_removed: false },
-            stack.status.clone(),
-        );
+        let wanted = Resource::with_status("shop", Stack { wanted: number, ..Stack::default() }, stack.status.clone());
         self.change(self.view().put(wanted));
         self.change(self.view().put(Resource::new(&Revision::key("shop", number), revision)));
         self.end_with("shop", &content, Outcome::Deployed);

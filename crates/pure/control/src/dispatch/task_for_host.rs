@@ -1,6 +1,7 @@
 //! Adds some last details to a task just before the leader sends the task to its host.
 //!
-//! Every task gets the image for the host's CPU architecture. A task of `skep deploy` may also get:
+//! Every task gets the image for the host's CPU architecture, and in a rehearsal or a sealed copy a label that keeps it
+//! from opening connections. A task of `skep deploy` may also get:
 //!
 //! - the host name that the first container of the same replica had, because stored data can depend on that name;
 //! - a label that lists the services it depends on;
@@ -8,12 +9,13 @@
 //! - a low CPU and out-of-memory priority, if its stack is a preview (a temporary copy of another stack).
 //!
 //! These additions are not stored, so no task is replaced when they change. A host with an older release of skep treats
-//! the two labels as ordinary labels.
+//! the labels as ordinary labels.
 
 use std::sync::Arc;
 
+use skep_model::STACK_LABEL;
 use skep_model::containers::priority::{LOW_CPU_SHARES, PREVIEW_OOM_SCORE};
-use skep_model::services::task::{NEEDS_LABEL, START_SCRIPT_LABEL, Task};
+use skep_model::services::task::{NEEDS_LABEL, SEALED_LABEL, START_SCRIPT_LABEL, Task};
 use skep_store::View;
 
 use crate::orchestrate::start_order::lasting_gates;
@@ -21,6 +23,11 @@ use crate::volumes::continuity;
 
 pub(super) fn complete(view: &View, task: &Arc<Task>) -> Arc<Task> {
     let mut completed = crate::architectures::for_its_node(view, task);
+    if task.is_live() && is_sealed(view, task) {
+        for (_, container) in Arc::make_mut(&mut Arc::make_mut(&mut completed).spec).containers_mut() {
+            container.labels.insert(SEALED_LABEL.to_owned(), String::new());
+        }
+    }
     if !task.is_live() || task.spec.container.extras.is_none() {
         return completed;
     }
@@ -41,4 +48,10 @@ pub(super) fn complete(view: &View, task: &Arc<Task>) -> Arc<Task> {
         }
     }
     completed
+}
+
+/// Whether the task has production's keys without being production.
+fn is_sealed(view: &View, task: &Task) -> bool {
+    view.is_rehearsal()
+        || task.service_labels.get(STACK_LABEL).is_some_and(|stack| view.sealed_copy_of(stack).is_some())
 }

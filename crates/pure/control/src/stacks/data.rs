@@ -67,7 +67,10 @@ fn start(
 
 fn volumes_at_risk(view: &View, wanted: &Revision) -> Option<BTreeSet<String>> {
     view.backup_target(TargetSlot::First).filter(|_| view.has_full_backups() && !view.is_rehearsal())?;
-    wanted.content.data_changer(|name| Some(&service_of(view, &wanted.stack, name)?.spec))?;
+    let before_down = |name: &str| Some(&view.last_good(&wanted.stack)?.content.services.get(name)?.spec);
+    wanted
+        .content
+        .data_changer(|name| service_of(view, &wanted.stack, name).map(|live| &live.spec).or(before_down(name)))?;
     Some(protected_volumes(view, &wanted.stack)).filter(|names| !names.is_empty())
 }
 

@@ -1,16 +1,18 @@
 //! Removes what a stack no longer needs: the records (revisions) of old deploys, unused networks, or the whole stack.
 //!
-//! Volumes stay, unless the stack is a preview, which is a temporary copy of another stack.
+//! Volumes stay, unless the stack is a preview, which is a temporary copy of another stack. For as long as it has
+//! volumes, a removed stack is only *taken down*: it keeps its revisions, secrets and configs.
 
 use std::time::Duration;
 
 use skep_model::data::backup::BackupRun;
 use skep_model::data::volume::{Home, Volume};
+use skep_model::deploys::stack::git::GitSource;
 use skep_model::deploys::stack::previews::{self, Preview};
 use skep_model::deploys::stack::{KEPT_REVISIONS, Outcome, Revision, Stack};
 use skep_model::resource::{Resource, Stored};
 use skep_model::{Labels, STACK_LABEL};
-use skep_store::{Change, View};
+use skep_store::{Change, Format, View};
 
 use crate::plan::Plan;
 
@@ -19,9 +21,13 @@ const PREVIEW_DATA_KEPT: Duration = Duration::from_hours(1);
 
 pub(super) fn remove(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>) {
     if stack.spec.is_removed {
-        remove_stack(plan, view, stack.name);
+        remove_stack(plan, view, stack);
+    } else if stack.spec.is_down {
+        if !keeps_history(view, stack.name) {
+            skep_access::stack_removal(view, stack.name).into_iter().for_each(|change| plan.push(change));
+        }
     } else if stack.spec.is_edited && is_taken_apart(view, stack.name) {
-        forget(plan, view, stack.name);
+        end(plan, view, stack);
         if let Some(preview) = view.get::<Preview>(stack.name) {
             plan.push(view.put(Resource::new(stack.name, Preview { is_removed: true, ..preview.spec.clone() })));
         }
@@ -49,13 +55,24 @@ fn is_of(stack: &str, labels: &Labels) -> bool {
     labels.get(STACK_LABEL).is_some_and(|name| name == stack)
 }
 
-fn forget(plan: &mut Plan, view: &View, stack: &str) {
-    if let Some(removal) = view.delete::<Stack>(stack) {
-        plan.push(removal);
-    }
+fn keeps_history(view: &View, stack: &str) -> bool {
+    view.format() >= Format::FIFTH && view.as_preview(stack).is_none() && !view.volumes_of_stack(stack).is_empty()
 }
 
-fn remove_stack(plan: &mut Plan, view: &View, stack: &str) {
+/// Takes a stack without services down, or deletes it.
+fn end(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>) {
+    let changes = if keeps_history(view, stack.name) {
+        let down = Stack { wanted: stack.spec.wanted, is_down: true, ..Stack::default() };
+        let record = view.put(Resource::with_status(stack.name, down, stack.status.clone()));
+        view.delete::<GitSource>(stack.name).into_iter().chain([record]).collect()
+    } else {
+        skep_access::forget_stack(view, stack.name)
+    };
+    changes.into_iter().for_each(|change| plan.push(change));
+}
+
+fn remove_stack(plan: &mut Plan, view: &View, stored: &Stored<'_, Stack>) {
+    let stack = stored.name;
     let is_own = |labels: &Labels| is_of(stack, labels);
     let planned = plan.len();
     for service in view.services_and_runs_of(stack) {
@@ -75,13 +92,15 @@ fn remove_stack(plan: &mut Plan, view: &View, stack: &str) {
     for network in view.networks().filter(|network| is_own(&network.spec.labels)) {
         plan.remove_if_possible(Change::RemoveNetwork { network_id: network.id.clone() });
     }
-    for secret in view.secrets().filter(|secret| is_removable(&secret.labels)) {
-        plan.remove_if_possible(Change::RemoveSecret { secret_id: secret.id.clone() });
+    if !keeps_history(view, stack) {
+        for secret in view.secrets().filter(|secret| is_removable(&secret.labels)) {
+            plan.remove_if_possible(Change::RemoveSecret { secret_id: secret.id.clone() });
+        }
+        for config in view.configs().filter(|config| is_own(&config.labels)) {
+            plan.remove_if_possible(Change::RemoveConfig { config_id: config.id.clone() });
+        }
     }
-    for config in view.configs().filter(|config| is_own(&config.labels)) {
-        plan.remove_if_possible(Change::RemoveConfig { config_id: config.id.clone() });
-    }
-    forget(plan, view, stack);
+    end(plan, view, stored);
 }
 
 /// Removes the networks that only other revisions than the running one have, once nothing is attached to them.

@@ -110,7 +110,9 @@ impl<'a> Rollback<'a> {
         let Some(old) = self.good.content.services.get(name) else { return false };
         let live = service_of(self.view, stack, name);
         if is_one_off(&old.spec) {
-            if !live.is_some_and(|live| live.spec.mode.is_job()) {
+            // A job that was missing before the deploy, as after `skep down`, is no loss.
+            let is_replaced = self.failed.content.services.get(name).is_some_and(|new| !new.spec.mode.is_job());
+            if live.map_or(is_replaced, |live| !live.spec.mode.is_job()) {
                 self.left.push(format!("The job {name} is not made again, because that would run it."));
             }
             return false;

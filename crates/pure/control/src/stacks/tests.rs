@@ -88,7 +88,7 @@ fn admitted(view: &View, content: Content, takes_back_writers: bool) -> Vec<Chan
     let stored = view.get::<Stack>(STACK);
     let number = stored.as_ref().map_or(1, |stack| stack.spec.wanted + 1);
     let status = stored.map(|stack| stack.status.clone()).unwrap_or_default();
-    let stack = Stack { wanted: number, is_edited: false, is_removed: false };
+    let stack = Stack { wanted: number, ..Stack::default() };
     let (origin, author, source) = (Origin::Files, "root".to_owned(), Source::default());
     let revision = Revision {
         is_tried: false,

@@ -4,13 +4,15 @@
 //! Some programs name their files after the host name. So a new task gets the host name of its replica's first task.
 //!
 //! A database stores its passwords in its data. This module remembers a digest of each password. If a deploy changes a
-//! password, the next tasks get a start script that sets the new password in the database.
+//! password, or the data comes from elsewhere, the next tasks get a start script that sets the password in the database.
 
 use std::sync::Arc;
 
+use skep_model::data::volume::Volume;
 use skep_model::data::volume::database::Database;
 use skep_model::data::volume::history::{DataHistory, Password};
 use skep_model::deploys::stack::variables::name_at;
+use skep_model::resource::Stored;
 use skep_model::services::service::Service;
 use skep_model::services::storage::written_by;
 use skep_model::services::task::{ContainerSpec, MountKind, Task};
@@ -61,8 +63,9 @@ pub(crate) fn start_script(view: &View, task: &Task) -> Option<String> {
         let variables = database.password_variables();
         return (!variables.is_empty()).then(|| database.start_command(variables));
     }
-    let history = view.get::<DataHistory>(&task.service_name).filter(|it| !it.spec.passwords.is_empty())?;
-    let changed = passwords(view, task, history.spec).filter(|(_, password)| password.has_changed);
+    let none = DataHistory::default();
+    let history = view.get::<DataHistory>(&task.service_name).map_or(&none, |stored| stored.spec);
+    let changed = passwords(view, task, history).filter(|(_, password)| password.has_changed);
     let variables = Vec::from_iter(changed.map(|(variable, _)| variable));
     (!variables.is_empty()).then(|| Some(Database::of(container)?.start_command(&variables))).flatten()
 }
@@ -74,7 +77,17 @@ fn passwords(view: &View, task: &Task, history: &DataHistory) -> impl Iterator<I
     database.into_iter().flat_map(Database::password_variables).filter_map(move |variable| {
         let password = value_of(view, container, variable)?.trim_ascii_end();
         let digest = Password::digest_of(&task.service_name, password);
-        let has_changed = history.passwords.get(*variable).is_some_and(|it| it.has_changed || it.digest != digest);
+        let differs_from = |service: &str, history: &DataHistory| {
+            let recorded = history.passwords.get(*variable);
+            recorded.is_some_and(|it| it.has_changed || it.digest != Password::digest_of(service, password))
+        };
+        let has_other_password = |volume: &String| {
+            let has_had_it = |other: &Stored<'_, DataHistory>| other.spec.mounts.iter().any(|it| it.source == *volume);
+            view.get::<Volume>(volume).is_some_and(|volume| volume.status.has_foreign_data)
+                || view.all::<DataHistory>().filter(has_had_it).any(|other| differs_from(other.name, other.spec))
+        };
+        let mut volumes = container.mounts.iter().filter(|it| it.kind == MountKind::Volume && !it.read_only);
+        let has_changed = differs_from(&task.service_name, history) || volumes.any(|it| has_other_password(&it.source));
         (!password.is_empty()).then_some((*variable, Password { digest, has_changed }))
     })
 }

@@ -173,6 +173,13 @@ pub fn check_password(password: &str) -> Result<(), Invalid> {
     Ok(())
 }
 
+/// The last time that a person removed or replaced a credential. The leader then backs the swarm's state up, so that a
+/// recovery does not bring the credential back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastRevocation {
+    pub at: crate::Timestamp,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

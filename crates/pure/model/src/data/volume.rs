@@ -78,6 +78,9 @@ pub struct VolumeStatus {
     /// The last home that went down and has not returned as the home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_home: Option<LostHome>,
+    /// True if it got its data from another volume or from a user's files. A database in it has foreign passwords.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_foreign_data: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

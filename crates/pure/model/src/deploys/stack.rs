@@ -10,14 +10,18 @@
 //! this work, and an `Outcome` records how it ended.
 
 pub mod chores;
+pub mod commit;
 pub mod forge;
 pub mod git;
+pub mod keys;
 pub mod plan;
 pub mod previews;
+pub mod project;
 pub mod request;
 mod revision;
 mod rollout;
 pub mod sealed;
+pub mod target;
 pub mod tree;
 pub mod variables;
 
@@ -25,7 +29,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::revision::{Condition, Content, Conversion, DataStep, Gate, Origin, Revision, Source, StackService};
+pub use self::revision::{
+    BuildRecord, Condition, Content, Conversion, DataStep, Gate, Origin, Revision, Source, StackService,
+};
 pub use self::rollout::{Ended, Failure, Outcome, Phase, Rollout};
 
 /// Number of revisions that a stack keeps. The last good one is kept, too.
@@ -34,15 +40,19 @@ pub const KEPT_REVISIONS: usize = 10;
 pub const MAX_SERVICES: usize = 500;
 
 /// The spec of a stack. The resource has the stack's name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stack {
     /// Number of the newest revision; 0 if there is none.
     pub wanted: u64,
     /// A service of the stack was created, changed or removed by another request since the newest revision was made.
     /// That ends its rollout, so the leader never overwrites a later decision of a user.
     pub is_edited: bool,
-    /// The leader removes the services, networks, secrets and configs, and then the stack. Volumes stay.
+    /// The leader removes the services and networks. It then takes the stack down if that has volumes, and else removes
+    /// it with its secrets and configs.
     pub is_removed: bool,
+    /// The stack has no services, and keeps its history for the sake of its volumes. The next deploy is an update.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_down: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,8 +16,8 @@ pub use self::backups::{
     SnapshotRow, TargetRow,
 };
 pub use self::stacks::{
-    BlobRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, PreviewList, PreviewRow,
-    ProgressRow, RevisionRow, RouteRow, SearchHit, StackDetail, StackMember, StackRow, StackVolume, Tone,
+    BlobRow, CommitRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, PreviewList,
+    PreviewRow, ProgressRow, RevisionRow, RouteRow, SearchHit, StackDetail, StackMember, StackRow, StackVolume, Tone,
 };
 pub use self::states::{
     AutomationFeature, BackupState, BlockCopyState, CopyState, DataKind, DeployPhase, DeployStep, EarlierStateKind,

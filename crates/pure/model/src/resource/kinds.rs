@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::access::{Account, EndedSession, OpenSession, SessionKey, Token};
+use crate::admin::access::{Account, EndedSession, LastRevocation, OpenSession, SessionKey, Token};
 use crate::admin::quota::{Quota, QuotaStatus};
 use crate::admin::settings::Settings;
 use crate::containers::registry_login::RegistryLogin;
@@ -13,7 +13,9 @@ use crate::data::volume::{HostVolumes, Volume, VolumeStatus};
 use crate::deploys::automation::AutomationRecord;
 use crate::deploys::stack::chores::{OneOffRun, PulledTags, ServiceStop};
 use crate::deploys::stack::git::{GitSource, GitStatus};
+use crate::deploys::stack::keys::ReplacedKeys;
 use crate::deploys::stack::previews::{LeftOutBranches, Preview, PreviewRules, Sleepers};
+use crate::deploys::stack::project::StackProject;
 use crate::deploys::stack::sealed::{BackupCheck, CheckHistory, CopyProgress, SealedCopy};
 use crate::deploys::stack::variables::KeptVariables;
 use crate::deploys::stack::{Revision, Stack, StackStatus};
@@ -150,6 +152,9 @@ kinds! {
     "signals": spec Signals, status (), format 4;
     "sealed-copy": spec SealedCopy, status CopyProgress, format 4;
     "backup-check": spec BackupCheck, status CheckHistory, format 4;
+    "stack-project": spec StackProject, status (), format 5;
+    "replaced-keys": spec ReplacedKeys, status (), format 5;
+    "last-revocation": spec LastRevocation, status (), format 5;
 }
 
 impl crate::data::backup::TargetSlot {

@@ -236,6 +236,8 @@ pub struct ContainerStatus {
 pub const NEEDS_LABEL: &str = "skep.needs";
 /// The same for a script that gets the container's command as its arguments. The engine takes the label off again.
 pub const START_SCRIPT_LABEL: &str = "skep.start-script";
+/// The same for a task that may answer connections, but opens none beyond its networks.
+pub const SEALED_LABEL: &str = "skep.sealed";
 /// Time in which a task with the default grace period stops. One that needs longer is finishing a job, and neither a
 /// deploy nor a restart waits for it.
 pub const USUAL_STOP: Duration = Duration::from_secs(15);

@@ -26,14 +26,17 @@ pub fn secret_in_variable(variable: &str) -> Option<&str> {
     if value.contains("://") {
         return passwords_in_urls(value).next();
     }
-    let name = name.to_lowercase();
-    let has_secret_name = name.split(['_', '-', '.']).any(|word| SECRET_NAMES.iter().any(|end| word.ends_with(end)));
     let is_setting = value.starts_with('/') || ["true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word));
     let kinds = [char::is_ascii_digit, char::is_ascii_lowercase, char::is_ascii_uppercase];
     let is_random = value.len() >= KEY_BYTES
         && !value.contains([' ', '/'])
         && kinds.iter().all(|is_of_kind| value.chars().any(|letter| is_of_kind(&letter)));
-    (value.len() >= MIN_BYTES && !is_setting && (has_secret_name || is_random)).then_some(value)
+    (value.len() >= MIN_BYTES && !is_setting && (has_secret_name(name) || is_random)).then_some(value)
+}
+
+/// Whether a variable's name is usual for a password or key. This is a guess.
+pub fn has_secret_name(name: &str) -> bool {
+    name.to_lowercase().split(['_', '-', '.']).any(|word| SECRET_NAMES.iter().any(|end| word.ends_with(end)))
 }
 
 #[derive(Default)]

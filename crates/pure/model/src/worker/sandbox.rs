@@ -42,6 +42,9 @@ pub struct SandboxRequest {
     /// The task is a Kubernetes pod, which has one address, and the files that a kubelet writes.
     #[serde(default)]
     pub is_pod: bool,
+    /// The container answers connections, but opens none beyond its networks.
+    #[serde(default)]
+    pub is_sealed: bool,
     pub endpoints: Vec<EndpointRequest>,
     /// Host ports to publish on bridge networks (`docker run -p`, and host-mode ports of services).
     pub publish: Vec<PublishRequest>,

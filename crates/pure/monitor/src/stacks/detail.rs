@@ -44,7 +44,9 @@ pub fn detail(view: &View, name: &str, now: Timestamp) -> Option<StackDetail> {
         services.push(parts.declared(&service.spec, row));
     }
     services.sort_by(|left, right| (left.depth, &left.short_name).cmp(&(right.depth, &right.short_name)));
-    let volumes = crate::volumes::rows(view, now).into_iter().filter_map(|row| volume(row, &services)).collect();
+    let kept = if view.is_taken_down(name) { view.volumes_of_stack(name) } else { BTreeSet::new() };
+    let volumes = crate::volumes::rows(view, now).into_iter().map(|row| volume(row, &services));
+    let volumes = volumes.filter(|volume| !volume.services.is_empty() || kept.contains(&volume.name)).collect();
     let stack = row(view, name, &Vec::from_iter(&live));
     Some(StackDetail { stack, services, volumes, ..StackDetail::default() })
 }
@@ -148,8 +150,7 @@ fn mount(mount: &Mount) -> MountRow {
     }
 }
 
-/// Returns `None` if no service of the stack uses the volume.
-fn volume(row: VolumeRow, members: &[StackMember]) -> Option<StackVolume> {
+fn volume(row: VolumeRow, members: &[StackMember]) -> StackVolume {
     let users = members.iter().filter(|member| row.users.iter().any(|user| user.service_id == member.id));
     let services = Vec::from_iter(users.map(|member| member.service.name.clone()));
     let tone = match row.state {
@@ -159,5 +160,5 @@ fn volume(row: VolumeRow, members: &[StackMember]) -> Option<StackVolume> {
         _ => Tone::Idle,
     };
     let health = health(row.state.as_str().into(), tone, row.summary);
-    (!services.is_empty()).then_some(StackVolume { name: row.name, health, home: row.home, bytes: row.bytes, services })
+    StackVolume { name: row.name, health, home: row.home, bytes: row.bytes, services }
 }

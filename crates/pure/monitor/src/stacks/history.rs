@@ -19,14 +19,16 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
     let mut before = &nothing;
     let mut rows = Vec::new();
     for kept in view.revisions(name) {
-        let (origin, description, commit) = match &kept.origin {
-            Origin::Files => ("files", "deploy from files".to_owned(), ""),
-            Origin::Git { commit, subject } => ("git", subject.clone(), commit.as_str()),
-            Origin::Rollback { to } => ("rollback", format!("rollback to revision {to}"), ""),
-            Origin::ImageUpdate { image } => ("image update", skep_model::containers::reference::shortened(image), ""),
-            Origin::Rotation { name } => ("rotation", format!("new value of {name}"), ""),
-            Origin::Variables { names } => ("variables", format!("change of {}", names.join(", ")), ""),
-            Origin::Found => ("found", "changes outside a deploy, such as scaling".to_owned(), ""),
+        let commit = kept.commit().unwrap_or_default();
+        let (origin, description) = match &kept.origin {
+            Origin::Files if commit.subject.is_empty() => ("files", "deploy from files".to_owned()),
+            Origin::Files => ("files", commit.subject),
+            Origin::Git { .. } => ("git", commit.subject),
+            Origin::Rollback { to } => ("rollback", format!("rollback to revision {to}")),
+            Origin::ImageUpdate { image } => ("image update", skep_model::containers::reference::shortened(image)),
+            Origin::Rotation { name } => ("rotation", format!("new value of {name}")),
+            Origin::Variables { names } => ("variables", format!("change of {}", names.join(", "))),
+            Origin::Found => ("found", "changes outside a deploy, such as scaling".to_owned()),
         };
         let outcome = match kept.origin {
             Origin::Found => {
@@ -41,7 +43,9 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
             author: kept.author.clone(),
             origin: origin.to_owned(),
             description,
-            commit: commit.to_owned(),
+            commit: commit.hash,
+            branch: commit.branch,
+            has_changes: commit.has_changes,
             outcome,
             current: current == Some(kept.number),
             changed: changed(before, &kept.content),

@@ -89,7 +89,7 @@ impl Swarm {
         let rollout = Rollout { revision: number, phase: Phase::Applying, since: NOW, begun: Default::default() };
         let rollout = outcome.is_none().then_some(rollout);
         ended.extend(outcome.map(|outcome| (number, Ended { at: NOW, outcome })));
-        let stack = Stack { wanted: number, is_edited: false, is_removed: false };
+        let stack = Stack { wanted: number, ..Stack::default() };
         self.put(Resource::with_status("shop", stack, StackStatus { rollout, ended, has_data_of: None }));
     }
 

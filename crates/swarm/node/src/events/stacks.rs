@@ -29,6 +29,9 @@ fn of_stack(old: Option<&Stored<'_, Stack>>, new: &Stored<'_, Stack>) -> Option<
     if new.spec.is_removed {
         return old.is_none_or(|old| !old.spec.is_removed).then(|| ("removing", None, String::new()));
     }
+    if new.spec.is_down {
+        return old.is_none_or(|old| !old.spec.is_down).then(|| ("taken_down", None, String::new()));
+    }
     if new.spec.wanted != old.map_or(0, |old| old.spec.wanted) {
         return Some(("requested", Some(new.spec.wanted), String::new()));
     }

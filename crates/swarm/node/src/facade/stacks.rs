@@ -93,13 +93,15 @@ impl Node {
     }
 
     #[boxed]
-    pub async fn stack_roll_back(&self, caller: &Caller, rollback: StackRollback) -> Result<Accepted> {
+    pub async fn stack_roll_back(&self, caller: &Caller, mut rollback: StackRollback) -> Result<Accepted> {
+        self.complete_rollback(&mut rollback).await?;
         Accepted::of(self.write(caller, Intent::RollBackStack(rollback)).await?)
     }
 
     /// Returns what [`Node::stack_roll_back`] would do now, and writes nothing.
     #[boxed]
-    pub async fn stack_plan_rollback(&self, caller: &Caller, rollback: StackRollback) -> Result<StackPlan> {
+    pub async fn stack_plan_rollback(&self, caller: &Caller, mut rollback: StackRollback) -> Result<StackPlan> {
+        self.complete_rollback(&mut rollback).await?;
         let name = rollback.stack.clone();
         self.plan(caller, &name, &Intent::RollBackStack(rollback)).await
     }
@@ -121,6 +123,13 @@ impl Node {
             manager.settle(Batch::new(now(), Vec::new()).needing_on_workers(Format::RESOURCES)).await?;
         }
         Ok(())
+    }
+
+    async fn complete_rollback(&self, rollback: &mut StackRollback) -> Result<()> {
+        match &mut rollback.keys.reloaded {
+            Some(reloaded) => self.complete(reloaded).await,
+            None => Ok(()),
+        }
     }
 
     /// Does the work on a deploy that needs this host's volumes and images.

@@ -1,11 +1,12 @@
-//! `skep down`: stops a stack's services in dependency order, and removes the stack. On request, it also makes the
+//! `skep down`: stops a stack's services in dependency order, and removes them. On request, it also makes the
 //! swarm forget the data in the stack's own volumes (`skep volume forget`).
 
 use anyhow::ensure;
+use bytes::Bytes;
 use clap::Args;
 use hyper::StatusCode;
 use serde_json::Value;
-use skep_model::monitoring::overview::{StackDetail, VolumeRow, VolumeState};
+use skep_model::monitoring::overview::{HealthState, StackDetail, VolumeRow, VolumeState};
 
 use super::lifecycle::{self, StopFlags};
 use crate::api::{Api, refusal};
@@ -54,25 +55,35 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
         detail => detail?,
     };
     let (volumes, kept) = if flags.volumes { split_volumes(api, &detail).await? } else { Default::default() };
+    let is_down = detail.stack.health.state == HealthState::TakenDown;
     if volumes.is_empty() {
-        removal::confirm(api, &stacks, flags.force).await?;
+        removal::confirm(api, &stacks, flags.force || is_down).await?;
     } else if !flags.force {
         consent::explain(&[format!("This removes the stack {stack}, and THE DATA in {}.", volumes.join(", "))]);
         consent::ask()?;
     }
-    let stopped = lifecycle::stop(api, stack, StopFlags { timeout: flags.timeout, ..StopFlags::default() }).await;
-    match stopped {
-        Err(error) if refusal(&error) != Some(StatusCode::FORBIDDEN) => {
-            warn(&[format!("the services end in no order: {error:#}")])
+    if !is_down {
+        let stop = StopFlags { timeout: flags.timeout, ..StopFlags::default() };
+        match lifecycle::stop(api, stack, stop).await {
+            Err(error) if refusal(&error) != Some(StatusCode::FORBIDDEN) => {
+                warn(&[format!("the services end in no order: {error:#}")])
+            }
+            stopped => stopped?,
         }
-        stopped => stopped?,
     }
     removal::remove(api, &stacks, false).await?;
-    for volume in volumes {
+    for volume in &volumes {
         consent::explain(&[format!(
             "{volume}: {}",
-            DestructiveCommand::Forget.submit(api, &volume, false).await?.join(" ")
+            DestructiveCommand::Forget.submit(api, volume, false).await?.join(" ")
         )]);
+    }
+    // Without its volumes, the stack loses its history too. That must have ended before a next deploy.
+    if !volumes.is_empty()
+        && let Err(error) = api.call_with_logins("DELETE", &(path(stack) + "?wait=1"), "", Bytes::new()).await
+        && refusal(&error) != Some(StatusCode::NOT_FOUND)
+    {
+        return Err(error);
     }
     if !kept.is_empty() {
         consent::explain(&[format!(

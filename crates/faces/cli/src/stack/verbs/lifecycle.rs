@@ -117,12 +117,20 @@ pub(super) async fn restart(
 }
 
 pub(super) async fn pull(api: &Api, stack: &str, named: Services) -> anyhow::Result<()> {
-    let newer = request(api, stack, "pull", &named, &[]).await?.join(", ");
+    let is_of_folder = || crate::names::stack_of_folder().is_some_and(|own| own == stack);
+    let text = match request(api, stack, "pull", &named, &[]).await.map(|newer| newer.join(", ")) {
+        // Makers prescribe `pull` before the first `up`, and after `down`.
+        Err(error) if error.to_string().contains(&format!("stack {stack} not found")) && is_of_folder() => {
+            format!("{stack} is not deployed. `skep deploy` takes the newest image of each tag.")
+        }
+        Err(error) => return Err(error),
+        Ok(newer) if newer.is_empty() => {
+            "No deployed tag has a newer image. `skep deploy --pull` also renews the base images of builds.".to_owned()
+        }
+        Ok(newer) => format!("These services have a newer image, which their next `skep deploy` takes: {newer}"),
+    };
     if !named.quiet {
-        to_stdout(&[Line::text(&match newer.as_str() {
-            "" => "No tag has a newer image. `skep deploy --pull` also renews the base images of builds.".to_owned(),
-            _ => format!("These services have a newer image, which their next `skep deploy` takes: {newer}"),
-        })]);
+        to_stdout(&[Line::text(&text)]);
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use skep_translate::ProjectRun;
 use crate::api::Api;
 use crate::disk::Disk;
 use crate::output::{Line, to_stderr};
+use crate::stack::build::Builds;
 use crate::stack::choice::StackChoice;
 use crate::stack::deploy::{DeployFlags, deploy};
 use crate::stack::display::Form;
@@ -84,18 +85,25 @@ impl Folder<'_> {
 
     async fn read(&self, request: &RunRequest) -> anyhow::Result<Project> {
         let options = Options {
-            name: Some(self.stack.to_owned()),
+            name: self.choice.project_name.clone(),
             profiles: self.profiles.clone(),
             named_service: Some(request.service.clone()),
             ..self.choice.options()?
         };
-        Project::read(self.api, &Disk::default(), options, false).await
+        Project::read(
+            self.api,
+            &Disk::default(),
+            options,
+            self.choice.preview.as_ref().map(|_| self.stack.to_owned()),
+            false,
+        )
+        .await
     }
 
     async fn send(&self, mut project: Project, request: &RunRequest) -> anyhow::Result<Bytes> {
         let files = project.translation.files.join(", ");
         to_stderr(&[Line::text(&format!("Running {} from {files}, without deploying it.", request.service))]);
-        project.build(self.api, false, Form::automatic()).await?;
+        project.build(self.api, Builds { are_run: true, pull: false }, Form::automatic()).await?;
         let body = ProjectRun { project: project.bundle, run: request.clone() };
         self.api.post(&format!("{}/run/project", path(self.stack)), &body).await
     }

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use serde::de::DeserializeOwned;
-use skep_access::{Consent, Deployment, StackRollback};
+use skep_access::{Consent, Deployment, RollbackKeys, StackRollback};
 use skep_api::stack::{CheckReply, DeployReply, FileProblem};
 use skep_compose::Problem;
 use skep_deployer::{Purpose, Ready};
@@ -34,7 +34,7 @@ const BASE: &str = "A revision's number. The files and variables that the bundle
 const TO: &str = "A revision's number; by default the stack's `RollbackTo`.";
 const WRITERS: &str = "With `1`, a failure also rolls back a service whose new image has run on its volumes.";
 const WITH_DATA: &str = "With `1`, the protected volumes return to the data of that revision. It needs an admin.";
-const LEAVE: &str = "A volume or a folder of a host whose data may go out of use. It may be repeated.";
+const LEAVE: &str = "The value of `--give-up`, such as a volume whose data may go out of use. It may be repeated.";
 pub(super) const SERVICE: &str = "A service's name in the Compose file; by default all. It may be repeated.";
 pub(super) const BASIS: &str = "The `Basis` of a plan. The request is refused with 409 if the stack has changed since.";
 
@@ -79,7 +79,7 @@ pub(super) fn routes() -> Vec<Route> {
                     .returns::<StackPlan>(),
             ),
         post("/skep/stacks/{name}/rollback", Need::Stack, roll_back).body(FORM_BYTES).manual(
-            doc("Makes a revision with the content of an earlier one.")
+            doc("Makes a revision with the files and images of an earlier one, and with the present keys.")
                 .query("to", TO)
                 .query("with-data", WITH_DATA)
                 .query("rollback-writers", WRITERS)
@@ -99,7 +99,7 @@ pub(super) fn with_options(manual: Manual) -> Manual {
         .query("scale", "`SERVICE=NUMBER`: replicas in place of the file's. It may be repeated.")
         .query("pull", "With `1`, the tag of every image is looked up again.")
         .query("monitor", "Time that new tasks must last, such as `5s`. It replaces that of every service.")
-        .query("yes", "With `1`, a plan that needs a confirmation has it: a database's new major version.")
+        .query("yes", "With `1`, a plan that needs a confirmation has it: a new major version, or an older commit.")
         .query("try", "With `1`, the release is tried on a sealed copy first. With `0` it is not, whatever its labels.")
         .query("no-backup", "With `1`, no backup is taken before a migration or a writer's new image.")
         .query("rollback-writers", WRITERS)
@@ -277,15 +277,17 @@ pub(super) fn reply(state: &ServerState, Accepted { revision, warnings }: Accept
     Ok(DeployReply { revision: revision.number, changed: revision.is_new, end, warnings, ..DeployReply::default() })
 }
 
-fn rollback(admission: &Admission, stack: String, query: &Params) -> Result<StackRollback> {
-    Ok(StackRollback {
+async fn rollback(state: &ServerState, admission: &Admission, stack: String, query: &Params) -> Result<StackRollback> {
+    let requested = StackRollback {
         stack,
         to: query.number("to")?,
         author: admission.author().name().to_owned(),
         basis: query.text("basis").to_owned(),
         consent: consent(query),
         takes_back_writers: query.flag("rollback-writers"),
-    })
+        keys: RollbackKeys::default(),
+    };
+    Ok(state.deployer().prepare_rollback(state, requested).await?)
 }
 
 async fn plan_rollback(
@@ -294,7 +296,8 @@ async fn plan_rollback(
     Path(name): Path<String>,
     query: Params,
 ) -> Result<Json<StackPlan>> {
-    let plan = state.node().stack_plan_rollback(&admission.caller(), rollback(&admission, name, &query)?).await;
+    let plan =
+        state.node().stack_plan_rollback(&admission.caller(), rollback(&state, &admission, name, &query).await?).await;
     plan.map(Json).map_err(|error| admission.error(error))
 }
 
@@ -304,6 +307,7 @@ async fn roll_back(
     Path(name): Path<String>,
     query: Params,
 ) -> Result<Json<DeployReply>> {
-    let accepted = state.node().stack_roll_back(&admission.caller(), rollback(&admission, name, &query)?).await;
+    let accepted =
+        state.node().stack_roll_back(&admission.caller(), rollback(&state, &admission, name, &query).await?).await;
     reply(&state, accepted.map_err(|error| admission.error(error))?).map(Json)
 }

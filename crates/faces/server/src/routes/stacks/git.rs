@@ -36,15 +36,20 @@ const MAX_REQUEST_BYTES: usize = 256 << 10;
 /// The limit of GitHub's payloads. The body is hashed as it arrives, and never held in memory.
 const MAX_WEBHOOK_BYTES: usize = 25 << 20;
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
+const ENV_FILE: &str = "The name of a file in `EnvFile`, which a later deploy from a clone reads. It may be repeated.";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         post("/skep/stacks/{name}/git/plan", Need::Stack, plan).only_reads().body(MAX_REQUEST_BYTES).manual(
-            with_options(doc("Returns what a deploy from git would do.")).takes::<GitRequest>().returns::<StackPlan>(),
+            with_options(doc("Returns what a deploy from git would do."))
+                .query("env-file", ENV_FILE)
+                .takes::<GitRequest>()
+                .returns::<StackPlan>(),
         ),
         post("/skep/stacks/{name}/git", Need::Stack, deploy).body(MAX_REQUEST_BYTES).manual(
             with_options(doc("Fetches a branch, builds its images and makes a revision. With `Watch`, it follows it."))
                 .query("basis", BASIS)
+                .query("env-file", ENV_FILE)
                 .takes::<GitRequest>()
                 .returns::<DeployReply>(),
         ),
@@ -109,11 +114,13 @@ async fn prepare(
     admission: &Admission,
     name: &str,
     requested: &GitDeployRequest,
+    query: &Params,
     purpose: Purpose,
 ) -> Result<Ready> {
-    let author = admission.author();
-    let prepared =
-        state.stop().run_until_cancelled(state.deployer().prepare_from_git(state, &author, name, requested, purpose));
+    let (author, env_files) = (admission.author(), query.all("env-file").to_vec());
+    let prepared = state
+        .stop()
+        .run_until_cancelled(state.deployer().prepare_from_git(state, &author, name, requested, env_files, purpose));
     let stopped = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the daemon is stopping");
     prepared.await.ok_or_else(stopped)?.map_err(|error| admission.error(error))
 }
@@ -127,7 +134,7 @@ async fn plan(
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<StackPlan>> {
     let Asked { requested, .. } = asked(&admission, request, &query, &headers)?;
-    let ready = prepare(&state, &admission, &name, &requested, Purpose::Plan).await?;
+    let ready = prepare(&state, &admission, &name, &requested, &query, Purpose::Plan).await?;
     plan_of(&state, &admission, ready, &query).await.map(Json)
 }
 
@@ -140,7 +147,7 @@ async fn deploy(
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<DeployReply>> {
     let Asked { requested, following, waits_for_ci } = asked(&admission, request, &query, &headers)?;
-    let ready = prepare(&state, &admission, &name, &requested, Purpose::Deploy).await?;
+    let ready = prepare(&state, &admission, &name, &requested, &query, Purpose::Deploy).await?;
     let hold =
         if waits_for_ci { ci_hold(&admission.caller().role, &requested, &ready.commit, None).await } else { None };
     admission.check_again()?;

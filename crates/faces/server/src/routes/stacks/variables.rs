@@ -49,15 +49,18 @@ async fn list(State(state): State<ServerState>, Path(name): Path<String>) -> Res
 fn describe(view: &View, stack: &str) -> VariableList {
     let preview = view.as_preview(stack).map(|preview| preview.identity());
     let mut list = VariableList { preview, ..VariableList::default() };
+    let current = view.current_files(stack).or_else(|| view.failed_first_deploy(stack));
+    let is_waiting = |name: &str| current.is_some_and(|revision| revision.source.waiting.contains_key(name));
     for (name, variable) in view.stack_variables(stack) {
-        let (secret, origin) = (variable.is_secret, String::new());
-        list.variables.push(VariableRow { name, value: (!secret).then_some(variable.value), secret, origin });
+        let (secret, origin, waiting) = (variable.is_secret, String::new(), is_waiting(&name));
+        list.variables.push(VariableRow { name, value: (!secret).then_some(variable.value), secret, origin, waiting });
     }
-    if let Some(revision) = view.current_files(stack) {
-        list.revision = revision.number;
+    if let Some(revision) = current {
+        (list.revision, list.taken_down) = (revision.number, view.is_taken_down(stack));
         for (name, local) in local_variables(&revision.source) {
             let value = local.is_public(&name, revision).then_some(local.value);
-            list.variables.push(VariableRow { name, value, secret: false, origin: local.origin });
+            let waiting = is_waiting(&name);
+            list.variables.push(VariableRow { name, value, secret: false, origin: local.origin, waiting });
         }
     }
     list.variables.sort_by(|a, b| a.name.cmp(&b.name));

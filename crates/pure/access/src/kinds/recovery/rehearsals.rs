@@ -4,10 +4,14 @@
 //! The second command applies to a *rehearsal*, which is a recovery that was started only as a test. The command ends
 //! the rehearsal, and declares the recovered swarm to be the production swarm.
 
+use std::sync::Arc;
+
 use skep_model::Timestamp;
 use skep_model::data::backup::{Recovery, RecoveryStep, StepState, Target};
 use skep_model::data::volume::Volume;
 use skep_model::resource::{ONLY, Resource};
+use skep_model::services::task::{Task, TaskState};
+use skep_store::Change;
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -45,15 +49,22 @@ pub(crate) fn end(request: &Request<'_>) -> Result<Admitted> {
         return Err(Denied::BadRequest("this swarm is no rehearsal: it is production already".to_owned()));
     };
     let change = request.view.put(Resource::new(ONLY, Recovery { is_rehearsal: false, ..recovery.clone() }));
+    // A container stays sealed for its life. A job is left to finish, because its successor would repeat the work.
+    let sealed =
+        request.view.tasks().filter(|task| task.is_live() && task.node_id.is_some() && task.job_iteration.is_none());
+    let stop =
+        |task: &Arc<Task>| Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Shutdown };
+    let changes = [change].into_iter().chain(sealed.map(stop)).collect();
     let consequences = [
         "This swarm becomes production: it makes backups, runs schedules, follows branches, sends alerts and orders \
          certificates.",
+        "Its tasks restart, and can then reach the internet.",
         "Make sure that the original swarm is off, or both will do so.",
         "If it was restored with read-only credentials, give it others with `skep backup target set`.",
     ];
     let newer = newer_backups(request, recovery)?;
     Ok(request
-        .admit_as("recovery.end-rehearsal", "swarm", vec![change])
+        .admit_as("recovery.end-rehearsal", "swarm", changes)
         .warning(consequences.map(str::to_owned))
         .warning(newer))
 }

@@ -59,6 +59,7 @@ pub(crate) fn complete(
     };
     spec.labels.extend(plan.labels.clone());
     status.settle(plan.node.clone(), Origin::SetAside(staged.key()));
+    status.has_foreign_data = view.format() >= Format::FIFTH;
     status.is_provisional =
         view.format() >= Format::THIRD && matches!(transfer, Transfer::Import(to) if to.is_provisional);
     if let Transfer::Copy { from, .. } = transfer

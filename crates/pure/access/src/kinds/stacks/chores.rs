@@ -8,6 +8,7 @@ use skep_model::containers::reference::Reference;
 use skep_model::deploys::automation::cron::is_one_off;
 use skep_model::deploys::automation::scale::Scale;
 use skep_model::deploys::stack::chores::{PulledTags, ServiceStop};
+use skep_model::deploys::stack::git::{GitSource, GitStatus};
 use skep_model::deploys::stack::previews::Preview;
 use skep_model::deploys::stack::{Condition, Content, Gate, Stack};
 use skep_model::monitoring::signals::Signals;
@@ -31,6 +32,9 @@ const MAX_GRACE: Duration = Duration::from_hours(24);
 
 /// The reply has the services that the chore concerns.
 pub(crate) fn admit(request: &Request<'_>, requested: &ChoreRequest) -> Result<Admitted> {
+    if requested.chore == Chore::Pull && request.view.is_taken_down(&requested.stack) {
+        return pull_while_down(request, requested);
+    }
     let present = open(request, &requested.stack)?;
     if requested.chore == Chore::Stop
         && let Some(removals) = named_runs(request.view, requested)
@@ -75,8 +79,9 @@ pub(crate) fn admit(request: &Request<'_>, requested: &ChoreRequest) -> Result<A
         Chore::Start => ("stack.start", start(request.view, &content, &services)),
         Chore::Restart => ("stack.restart", restart(&present, &content, &services)),
         Chore::Pull => {
-            services = with_newer_images(request, &content, services)?;
-            ("stack.pull", remember_pull(&present, &services)?)
+            let newer = with_newer_images(request, &content, services.iter().map(|service| &service.spec.name))?;
+            services.retain(|service| newer.contains(&service.spec.name));
+            ("stack.pull", remember_pull(&present, newer)?)
         }
     };
     let subject = [std::slice::from_ref(&requested.stack), &requested.services].concat().join(" ");
@@ -86,14 +91,36 @@ pub(crate) fn admit(request: &Request<'_>, requested: &ChoreRequest) -> Result<A
         let sleepers = preview.status - &services.iter().map(|service| service.id.clone()).collect();
         admitted.batch.changes.push(request.view.put(preview.with_status(sleepers)));
     }
+    if let Some(source) =
+        request.view.get::<GitSource>(&requested.stack).filter(|source| !source.status.error.is_empty())
+        && matches!(requested.chore, Chore::Start | Chore::Restart)
+    {
+        // A commit may wait for this start.
+        let status = GitStatus { is_asked: true, ..source.status.clone() };
+        admitted.batch.changes.push(request.view.put(source.with_status(status)));
+    }
     admitted.batch.changes.extend(grace_periods(request.view, requested, &services)?);
     guard(request.view, &mut admitted.batch, services.iter().map(|service| ObjectKey::Service(service.id.clone())));
     admitted.reply.services = services.iter().map(|service| service.spec.name.clone()).collect();
     edits::note(request.view, admitted.warning(warnings))
 }
 
+/// Makers prescribe `down`, `pull` and `up` for an upgrade.
+fn pull_while_down(request: &Request<'_>, requested: &ChoreRequest) -> Result<Admitted> {
+    let present = Present::open(request, &requested.stack, "")?;
+    let content = present.base();
+    let names = full_names(&requested.stack, &content, &requested.services)?;
+    let newer = with_newer_images(request, &content, names.iter())?;
+    let mut admitted = request.admit_as("stack.pull", &requested.stack, remember_pull(&present, newer.clone())?);
+    admitted.reply.services = newer;
+    Ok(admitted)
+}
+
 pub(super) fn open<'a>(request: &Request<'a>, stack: &'a str) -> Result<Present<'a>> {
     let present = Present::open(request, stack, "")?;
+    if request.view.is_taken_down(stack) {
+        return Err(Denied::BadRequest(format!("the stack {stack} is taken down: `skep deploy` starts it")));
+    }
     if present.live.is_empty() {
         return Err(Denied::no_stack(stack));
     }
@@ -251,20 +278,19 @@ pub(crate) fn start_updated(view: &View, mut admitted: Admitted) -> Admitted {
     admitted.warning(warning)
 }
 
+/// Returns those of the named services whose tags have moved.
 fn with_newer_images<'a>(
     request: &Request<'_>,
     content: &Content,
-    services: Vec<&'a Service>,
-) -> Result<Vec<&'a Service>> {
+    names: impl Iterator<Item = &'a String>,
+) -> Result<Vec<String>> {
     let (mut newer, mut lacking) = (Vec::new(), BTreeMap::new());
-    for service in services {
+    for service in names.map(|name| &content.services[name]) {
         let task = &service.spec.task;
         let members = task.pod.iter().flat_map(|pod| &pod.members);
         let of_members = members.filter_map(|member| Some((member.declared_image.as_ref()?, &member.container)));
         let mut is_newer = false;
-        for (declared, container) in
-            of_members.chain([(&content.services[&service.spec.name].declared_image, &task.container)])
-        {
+        for (declared, container) in of_members.chain([(&service.declared_image, &task.container)]) {
             // A built image is declared with its id.
             let Some(image) = declared.parse::<Reference>().ok().filter(|image| image.digest.is_none()) else {
                 continue;
@@ -279,16 +305,15 @@ fn with_newer_images<'a>(
                 Some(Ok(found)) => is_newer |= found.digest.as_ref().is_some_and(|new| !container.image.ends_with(new)),
             }
         }
-        newer.extend(is_newer.then_some(service));
+        newer.extend(is_newer.then(|| service.spec.name.clone()));
     }
     if lacking.is_empty() { Ok(newer) } else { Err(Denied::Lacks(FactRequest::LookUpImages(lacking))) }
 }
 
-fn remember_pull(present: &Present<'_>, services: &[&Service]) -> Result<Vec<Change>> {
+fn remember_pull(present: &Present<'_>, names: Vec<String>) -> Result<Vec<Change>> {
     if present.stored.is_none() {
         return Err(Denied::BadRequest(format!("`skep deploy` has never deployed {}: add --pull to it", present.name)));
     }
-    let names = services.iter().map(|service| service.spec.name.clone());
     Ok(Vec::from_iter(edit_pulled(present, |pulled| pulled.extend(names))))
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn note(view: &View, mut admitted: Admitted) -> Result<Admitted> {
         match view.get::<Stack>(name) {
             Some(stored) if stored.spec.is_removed && !only_removes => return Err(being_removed(name)),
             Some(stored) => {
-                let stack = Stack { is_edited: true, ..stored.spec.clone() };
+                let stack = Stack { is_edited: true, is_down: false, ..stored.spec.clone() };
                 marks.push(view.put(Resource::with_status(name, stack, stored.status.clone())));
             }
             // This changes nothing, and is refused if a first deploy has come before it.

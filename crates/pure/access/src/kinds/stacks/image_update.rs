@@ -131,9 +131,12 @@ fn revise(request: &Request<'_>, stack: &str, service: &Service, image: &str) ->
         if *name == service.spec.name || (has_same_image && migrations.contains(name)) {
             set_image(&mut entry.spec, image);
         }
+        if migrations.contains(name) {
+            super::keys::renew_job(&present, &mut entry.spec);
+        }
     }
     reruns::decide(&present, &mut content, jobs);
-    let source = present.latest().map(|revision| revision.source.clone()).unwrap_or_default();
+    let source = request.view.current_source(stack).map(|revision| revision.source.clone()).unwrap_or_default();
     let origin = Origin::ImageUpdate { image: image.to_owned() };
     let draft = Draft {
         tries: None,

@@ -122,7 +122,7 @@ fn major_of_files(
 fn mismatches<'a>(request: &Request<'_>, present: &Present<'_>, content: &'a Content) -> Result<Vec<Mismatch<'a>>> {
     let mut all = Vec::new();
     for spec in content.services.values().map(|entry| &entry.spec) {
-        let live = present.live_spec(&spec.name);
+        let live = present.last_spec(&spec.name);
         let is_as_before = live.is_some_and(|live| live.task.container.image == spec.task.container.image);
         let Some(data) =
             data_of(request.view, spec).filter(|(database, _)| database.is_bound_to_major() && !is_as_before)
@@ -148,7 +148,7 @@ fn confirm_unsupported_steps(
 ) -> Result<()> {
     for spec in content.services.values().map(|entry| &entry.spec) {
         let container = &spec.task.container;
-        let Some(live) = present.live_spec(&spec.name).filter(|it| it.task.container.image != container.image) else {
+        let Some(live) = present.last_spec(&spec.name).filter(|it| it.task.container.image != container.image) else {
             continue;
         };
         let Some(((database, mount), (_, of_live))) = data_of(request.view, spec).zip(data_of(request.view, live))
@@ -229,6 +229,12 @@ pub(super) fn check_rollback(request: &Request<'_>, present: &Present<'_>, conte
 /// The error says what the user must do first.
 fn conversion(view: &View, present: &Present<'_>, mismatch: &Mismatch<'_>) -> std::result::Result<Conversion, String> {
     let Mismatch { spec, database, mount, of_files, .. } = mismatch;
+    if let Some(good) = present.good.filter(|_| view.is_taken_down(present.name)) {
+        return Err(format!(
+            "Version {of_files} must dump the data, so start it first: skep rollback {} {}",
+            present.name, good.number
+        ));
+    }
     let live = present.live.get(spec.name.as_str()).filter(|live| !view.is_stopped(&live.id));
     let live = live.filter(|live| data_of(view, &live.spec).is_some_and(|(_, old)| old.name == mount.name));
     let live =

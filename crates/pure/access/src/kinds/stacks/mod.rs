@@ -10,8 +10,10 @@
 //!
 //! Read first: [`deploy`].
 
+mod assembly;
 pub(crate) mod chores;
 mod clashes;
+mod commits;
 mod data;
 pub(crate) mod deploy;
 pub(crate) mod edits;
@@ -19,22 +21,27 @@ pub(crate) mod image_update;
 mod images;
 mod kept_labels;
 mod kept_variables;
+mod keys;
 mod major_versions;
 mod members;
+mod merge;
 pub(crate) mod one_off;
 mod order;
 pub(crate) mod present;
 pub(crate) mod previews;
+mod projects;
 pub(crate) mod removal;
 mod reruns;
 mod revisions;
 pub(crate) mod rollback;
+pub(crate) mod rollback_target;
 pub(crate) mod rotation;
 pub(crate) mod sealed;
 mod selection;
 pub(crate) mod sleep;
 mod specs;
 mod steps;
+mod stopped;
 mod undeployed_run;
 mod uploads;
 pub(crate) mod variables;

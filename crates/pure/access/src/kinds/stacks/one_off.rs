@@ -72,6 +72,9 @@ pub(super) fn of_service(
 
     let member = source.spec.task.member(&requested.service).filter(|_| source.spec.short_name() != requested.service);
     let mut spec = member.map_or_else(|| source.spec.clone(), |member| source.spec.with_only(member));
+    if source.spec.mode.is_job() && present.live_spec(&source.spec.name) == Some(&source.spec) {
+        super::keys::renew_job(present, &mut spec);
+    }
     let unchanged = spec.clone();
     set_command(&mut spec.task.container, requested)?;
     let is_deployed = present.live.contains_key(source.spec.name.as_str());

@@ -109,6 +109,11 @@ impl<'a> Present<'a> {
         self.live.get(name).map(|service| &service.spec)
     }
 
+    /// The spec that last ran: the live one, or that from before the stack was taken down.
+    pub(super) fn last_spec(&self, name: &str) -> Option<&'a ServiceSpec> {
+        self.live_spec(name).or_else(|| Some(&self.view.before_down(self.name, name)?.spec))
+    }
+
     /// Whether the services may be as no revision says.
     pub(super) fn is_edited(&self) -> bool {
         self.stored.as_ref().is_none_or(|stored| stored.spec.is_edited)

@@ -55,8 +55,15 @@ pub fn changes(view: &View, name: &str) -> Vec<Change> {
     if exists {
         let wanted = stored.as_ref().map_or(0, |stored| stored.spec.wanted);
         let status = stored.map(|stored| stored.status.clone()).unwrap_or_default();
-        let stack = Stack { wanted, is_edited: false, is_removed: true };
+        let stack = Stack { wanted, is_removed: true, ..Stack::default() };
         changes.push(view.put(Resource::with_status(name, stack, status)));
     }
     changes
+}
+
+/// Returns the changes that delete a stack's record with its history. Its variables stay.
+pub fn forget_stack(view: &View, name: &str) -> Vec<Change> {
+    let variables = Some(view.stack_variables(name)).filter(|all| !all.is_empty() && view.as_preview(name).is_none());
+    let kept = variables.and_then(|variables| super::kept_variables::keep_variables(view, name, variables));
+    kept.into_iter().chain(view.delete::<Stack>(name)).collect()
 }

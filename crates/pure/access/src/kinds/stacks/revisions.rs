@@ -7,7 +7,7 @@ use skep_model::deploys::stack::variables::Variables;
 use skep_model::deploys::stack::{Content, DataStep, Origin, Outcome, Revision, Source, Stack, StackService};
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::services::service::Service;
-use skep_store::{Batch, Change, ObjectKey, View};
+use skep_store::{Batch, Change, Format, ObjectKey, View};
 
 use super::kept_variables::keep_variables;
 use super::present::Present;
@@ -40,19 +40,6 @@ pub(super) fn backup_unless(view: &View, is_skipped: bool) -> DataStep {
     if is_skipped && view.has_full_backups() { DataStep::Skip } else { DataStep::BackUp }
 }
 
-/// Returns the stopped ones among these services, and tells the user of them.
-pub(super) fn stopped_among<'a>(
-    present: &Present<'a>,
-    is_chosen: impl Fn(&str) -> bool,
-    warnings: &mut Vec<String>,
-) -> Vec<&'a Service> {
-    let chosen = present.live.values().copied().filter(|service| is_chosen(&service.spec.name));
-    let stopped = Vec::from_iter(chosen.filter(|service| present.view.is_stopped(&service.id)));
-    let names = Vec::from_iter(stopped.iter().map(|service| service.spec.short_name())).join(", ");
-    warnings.extend((!stopped.is_empty()).then(|| format!("these stopped services start: {names}")));
-    stopped
-}
-
 /// `base` is [`Present::base`].
 pub(super) fn propose(
     request: &Request<'_>,
@@ -71,7 +58,10 @@ pub(super) fn propose(
         Some(coming) => coming.data_step != draft.data_step && draft.data_step != DataStep::BackUp,
         None => !draft.data_step.replaced_volumes().is_empty(),
     };
-    let changes_variables = !draft.source.files.is_empty() && draft.source.variables != view.stack_variables(name);
+    let waiting = view.current_files(name).map(|current| current.source.waiting.clone()).unwrap_or_default();
+    let changes_variables = !draft.source.files.is_empty()
+        && (draft.source.variables != view.stack_variables(name)
+            || (matches!(draft.origin, Origin::Variables { .. }) && draft.source.waiting != waiting));
     let has_effect = changes_data || changes_variables || !draft.starts.is_empty();
     if let Some(number) = unchanged(present, base, &draft.content).filter(|_| !has_effect) {
         // A change of variables starts from the stored files, so they must be the newest.
@@ -97,6 +87,8 @@ pub(super) fn propose(
     used.dedup();
     guard(view, &mut admitted.batch, used);
 
+    let way_back = with_new_networks(present, &content).map(|good| storing(present, good)).transpose()?;
+
     let mut number = present.stored.as_ref().map_or(0, |stored| stored.spec.wanted);
     let mut next_revision = |origin, content, source: Source, data_step, is_tried| {
         number += 1;
@@ -116,9 +108,9 @@ pub(super) fn propose(
         guard(view, &mut admitted.batch, present.live.values().map(|service| ObjectKey::Service(service.id.clone())));
     }
     let status = present.stored.as_ref().map(|stored| stored.status.clone()).unwrap_or_default();
-    let stack = Stack { wanted: number, is_edited: false, is_removed: false };
+    let stack = Stack { wanted: number, ..Stack::default() };
     admitted.batch.changes.push(view.put(Resource::with_status(name, stack, status)));
-    admitted.batch.changes.extend(revisions);
+    admitted.batch.changes.extend(revisions.into_iter().chain(way_back).chain(super::keys::remember(present)));
     // This copy counts if the deploy fails, and no earlier revision has files.
     let has_fallback = !source.files.is_empty() && present.good.is_some_and(|good| !good.source.files.is_empty());
     let kept = if has_fallback { Variables::new() } else { view.stack_variables(name) };
@@ -129,7 +121,25 @@ pub(super) fn propose(
     Ok(admitted.into())
 }
 
-fn storing(present: &Present<'_>, revision: Revision) -> Result<Change> {
+/// Returns the last good revision of a stack that is taken down, with the networks that `content` has created in place
+/// of its own. A failure of the deploy can then return to it.
+fn with_new_networks(present: &Present<'_>, content: &Content) -> Option<Revision> {
+    let mut good = present.good.filter(|_| present.view.is_taken_down(present.name))?.clone();
+    let by_name = |name: &str| content.networks.iter().find(|(_, spec)| spec.name == name);
+    let renewed = good.content.networks.iter().filter_map(|(old_id, old)| {
+        let (id, spec) = by_name(&old.name)?;
+        Some((old_id.clone(), (id.clone(), spec.clone())))
+    });
+    let renewed = renewed.collect();
+    good.content.replace_networks(renewed);
+    Some(good)
+}
+
+pub(super) fn storing(present: &Present<'_>, mut revision: Revision) -> Result<Change> {
+    if present.view.format() < Format::FIFTH {
+        let source = &mut revision.source;
+        (source.waiting, source.commit, source.builds) = Default::default();
+    }
     let key = Revision::key(present.name, revision.number);
     let owner = Owner::Resource(ResourceKey::of::<Stack>(present.name));
     let change = present.view.put(Resource::new(&key, revision).owned_by(Some(owner)));

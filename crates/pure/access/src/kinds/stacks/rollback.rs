@@ -1,4 +1,5 @@
-//! Rolls a stack back by making a new revision with the content of an earlier revision.
+//! Rolls a stack back by making a new revision with the content of an earlier revision, and with the present keys and
+//! stored variables (ADR 0051).
 //!
 //! The rollback is checked like a deploy, because the old content may have a privilege that an admin has since taken
 //! away.
@@ -7,49 +8,21 @@ use std::collections::BTreeMap;
 
 use skep_model::containers::reference::Reference;
 use skep_model::deploys::automation::cron::is_one_off;
-use skep_model::deploys::stack::{DataStep, Origin, Revision, Stack};
+use skep_model::deploys::stack::{Content, DataStep, Origin, Revision, Source};
 use skep_model::services::service::ServiceSpec;
-use skep_store::View;
 
-use super::images::credentials_for;
+use super::images::{Pins, credentials_for};
 use super::present::Present;
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
+use super::rollback_target::default_rollback;
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{clashes, data, specs, steps, with_data};
+use super::{assembly, clashes, data, keys, merge, specs, steps, stopped, with_data};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
-use crate::intent::StackRollback;
+use crate::intent::{Deployment, StackRollback};
 use crate::kinds::storage::data_rules::keep_policy_labels;
 use crate::request::Request;
-
-/// Returns the revision that a rollback without a number returns to: the last good one or, if the stack is exactly
-/// that, the last good one that differs from it. A deploy that only starts a stopped stack makes an equal one.
-pub fn rollback_target(view: &View, stack: &str) -> Option<u64> {
-    let stored = view.get::<Stack>(stack)?;
-    let good = view.good_revisions(stack).into_iter().map(|revision| revision.number);
-    let is_changed = stored.spec.is_edited
-        && !view.revision(stack, stored.spec.wanted).is_some_and(|wanted| is_only_restarted(view, wanted));
-    let mut earlier = good.rev().filter(|number| is_changed || *number != stored.spec.wanted);
-    let content = |number: u64| view.revision(stack, number).map(|revision| &revision.content);
-    let has_failed = stored.status.ended.get(&stored.spec.wanted).is_some_and(|it| it.outcome.failure().is_some());
-    let differs = |number: &u64| is_changed || has_failed || content(*number) != content(stored.spec.wanted);
-    earlier.clone().find(differs).or_else(|| earlier.next())
-}
-
-/// Whether the stack is as in this revision, except for restarts. People try one before they roll a release back.
-fn is_only_restarted(view: &View, revision: &Revision) -> bool {
-    let wanted = &revision.content.services;
-    let live = || view.services_of(&revision.stack).map(|service| &service.spec);
-    let is_same = |spec: &ServiceSpec| {
-        wanted.get(&spec.name).is_some_and(|entry| {
-            let mut spec = spec.clone();
-            spec.task.force_update = entry.spec.task.force_update;
-            spec == entry.spec
-        })
-    };
-    live().count() == wanted.len() && live().all(is_same) && live().any(|spec| *spec != wanted[&spec.name].spec)
-}
 
 pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Result<Admitted> {
     let present = Present::open(request, &requested.stack, &requested.basis)?;
@@ -60,16 +33,33 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
     if requested.consent.with_data {
         with_data::drop_migrations(&target.content, &mut content);
     }
-    let mut effects = data::keep_files_in_rollback(request, &present, &mut content)?;
-
     // A network that a later revision dropped is made again, with a new id.
     let mut uploads = Uploads::new(request, &present);
-    let mut new_ids = BTreeMap::new();
-    for (old_id, spec) in std::mem::take(&mut content.networks) {
-        let uploaded = uploads.network(&spec, &spec.driver_options);
-        let (id, spec) = uploaded.map_err(|denied| denied.about("network", &spec.name))?;
-        new_ids.insert(old_id.to_string(), id.to_string());
-        content.networks.insert(id, spec);
+    let mut renewed = BTreeMap::new();
+    for (old_id, spec) in &content.networks {
+        let uploaded = uploads.network(spec, &spec.driver_options);
+        renewed.insert(old_id.clone(), uploaded.map_err(|denied| denied.about("network", &spec.name))?);
+    }
+    content.replace_networks(renewed);
+    if let Some(reloaded) = &requested.keys.reloaded {
+        put_variables_in(request, &present, reloaded, target, &mut uploads, &mut content)?;
+    }
+    let asked = &requested.consent.leave_data;
+    let (mut kept, mut given_up) = keys::keep_in_rollback(&present, &requested.keys, asked, &mut content);
+    kept.extend(requested.keys.kept.iter().cloned());
+    given_up.extend(requested.keys.given_up.iter().map(|(name, _)| name.clone()));
+
+    let mut effects = data::keep_files_in_rollback(request, &present, &mut content)?;
+    effects.remarks.extend(target.commit().map(|commit| format!("The files are from commit {}.", commit.describe())));
+    if !kept.is_empty() {
+        let names = Vec::from_iter(kept).join(", ");
+        effects
+            .remarks
+            .push(format!("These stay as they are now: {names}. `--give-up NAME` returns one to its old value."));
+    }
+    if !given_up.is_empty() {
+        let names = Vec::from_iter(std::collections::BTreeSet::from_iter(given_up.iter().cloned())).join(", ");
+        effects.changes.push(format!("These return to their old values: {names}."));
     }
     let after = uploads.view_after()?;
     let on_uploaded = Request { view: &after, ..*request };
@@ -77,11 +67,6 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
     let base = present.base();
     for (name, entry) in content.services.iter_mut().filter(|(_, entry)| !is_one_off(&entry.spec)) {
         let spec = &mut entry.spec;
-        for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
-            if let Some(id) = new_ids.get(&attachment.target) {
-                attachment.target.clone_from(id);
-            }
-        }
         take_newer_credentials(spec, present.live_spec(name));
         present.live_spec(name).into_iter().for_each(|live| keep_policy_labels(spec, live));
         let admitted = specs::admit(&on_uploaded, &present, base.services.get(name), entry);
@@ -95,6 +80,7 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
     reruns::decide(&present, &mut content, Jobs::Keep);
 
     let Uploads { mut steps, mut warnings, .. } = uploads;
+    warnings.extend(requested.keys.warnings.iter().cloned());
     let has_run = |name: &&String| present.live_spec(name) != target.content.services.get(*name).map(|old| &old.spec);
     for name in base
         .services
@@ -120,16 +106,47 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
     }
     let draft = Draft {
         tries: None,
-        starts: revisions::stopped_among(&present, |name| content.services.contains_key(name), &mut warnings),
+        starts: stopped::started_by_person(&present, |name| content.services.contains_key(name), &mut warnings),
         data_step,
         origin: Origin::Rollback { to: target.number },
         author: &requested.author,
         content,
-        source: &target.source,
+        source: &Source {
+            commit: target.commit(),
+            ..requested.keys.source.as_deref().unwrap_or(&target.source).clone()
+        },
         takes_back_writers: requested.takes_back_writers,
     };
     steps.push(revisions::propose(request, &present, &base, draft)?);
-    Ok(steps::first_batch(request, steps).warning(warnings).with_data(effects))
+    let mut admitted = steps::first_batch(request, steps).warning(warnings).with_data(effects);
+    admitted.reply.given_up = given_up;
+    Ok(admitted)
+}
+
+/// Applies to the services what the present variables change in the old revision's files.
+fn put_variables_in(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    reloaded: &Deployment,
+    target: &Revision,
+    uploads: &mut Uploads<'_>,
+    content: &mut Content,
+) -> Result<()> {
+    // Both results have the same images, so no image has to be looked up.
+    let assemble = |requested, uploads: &mut Uploads<'_>| {
+        let pins = &mut Pins::new(reloaded, request.view, request.facts);
+        assembly::content(request, reloaded, requested, &[&target.content], uploads, pins)
+    };
+    let Some(with_old_variables) = &reloaded.with_old_variables else { return Ok(()) };
+    let old = assemble(with_old_variables, &mut Uploads::new(request, present))?;
+    let new = assemble(&reloaded.requested, uploads)?;
+    for (name, entry) in content.services.iter_mut().filter(|(_, entry)| !is_one_off(&entry.spec)) {
+        if let Some((old, new)) = old.services.get(name).zip(new.services.get(name)) {
+            *entry = merge::services(old, new, entry)?;
+        }
+    }
+    content.networks.extend(new.networks);
+    Ok(())
 }
 
 fn find_target<'a>(present: &Present<'a>, to: Option<u64>) -> Result<&'a Revision> {
@@ -137,12 +154,7 @@ fn find_target<'a>(present: &Present<'a>, to: Option<u64>) -> Result<&'a Revisio
     if present.stored.is_none() && present.live.is_empty() {
         return Err(Denied::no_stack(name));
     }
-    let Some(number) = to.or_else(|| rollback_target(present.view, name)) else {
-        return Err(Denied::BadRequest(format!(
-            "the stack {name} has no earlier good revision to return to. Only `skep deploy` makes revisions; `docker \
-             service rollback` and `skep backup restore` need none"
-        )));
-    };
+    let number = to.map_or_else(|| default_rollback(present.view, name), Ok).map_err(Denied::BadRequest)?;
     present.view.revision(name, number).ok_or_else(|| {
         Denied::BadRequest(format!("the stack {name} has no revision {number}; `skep stack history {name}` lists them"))
     })

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use skep_model::containers::secret::{SecretBytes, VersionOrigin};
 use skep_model::deploys::automation::cron::is_one_off;
-use skep_model::deploys::stack::{Content, DataStep, Origin, Outcome, Stack};
+use skep_model::deploys::stack::variables::StackVariable;
+use skep_model::deploys::stack::{DataStep, Origin, Outcome, Stack};
 use skep_model::services::service::{Service, ServiceSpec};
-use skep_model::{Labels, STACK_LABEL, SecretId};
+use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, ObjectKey, View};
 
 use super::edits;
@@ -47,6 +48,9 @@ pub(crate) fn set(
         return Err(Denied::BadRequest(format!("{name} holds files of a stack: change them, and deploy the stack")));
     }
     blobs::check_size(kind, data)?;
+    if kind == BlobKind::Secret {
+        check_is_no_variable(view, in_use)?;
+    }
     let name = in_use.plain_name;
     let (stacks, others) = users(view, kind, name);
     request.authorize(|operator| {
@@ -77,36 +81,25 @@ pub(crate) fn set(
     let mut admitted = steps::first_batch(request, steps).creating(&target.id.as_str());
     admitted.reply.version = target.numbered_name;
     let owner = in_use.labels.get(STACK_LABEL).and_then(|stack| view.get::<Stack>(stack));
-    Ok(admitted.warning(owner.map(|stack| {
-        format!(
-            "if {name} has a file or a variable, change that too: a deploy of {} takes the value from there",
-            stack.name
-        )
+    Ok(admitted.warning(owner.filter(|_| kind == BlobKind::Config).map(|stack| {
+        format!("if {name} has a file, change that too: a deploy of {} takes the content from there", stack.name)
     })))
 }
 
-/// Returns a warning for each secret whose value from `skep secret set` a deploy of `content` replaces.
-pub(super) fn undone_by(present: &Present<'_>, content: &Content) -> BTreeSet<String> {
-    let base = present.base();
-    let undone = present.view.revisions(present.name).into_iter().filter_map(|revision| {
-        let Origin::Rotation { name } = &revision.origin else { return None };
-        let set = version_in(&revision.content, name)?;
-        (version_in(&base, name)? == set && version_in(content, name)? != set).then_some(name)
-    });
-    let warning = |name| {
-        format!(
-            "this deploy replaces the value that `skep secret set` gave {name}, because the project has another. To \
-             keep that value, put it into the secret's file or variable"
-        )
+/// Refuses a new value for a secret that has a stored variable's value, because the next deploy would undo it.
+fn check_is_no_variable(view: &View, in_use: &StoredBlob<'_>) -> Result<()> {
+    let Some(stack) = in_use.labels.get(STACK_LABEL) else { return Ok(()) };
+    let Some(current) = view.current_files(stack) else { return Ok(()) };
+    let is_its_source = |(name, variable): &(&String, &StackVariable)| {
+        variable.value.as_bytes() == in_use.data.0 && current.source.files.values().any(|text| text.contains(*name))
     };
-    undone.map(warning).collect()
-}
-
-/// Returns the version of a secret that the long-running services have.
-fn version_in<'a>(content: &'a Content, name: &str) -> Option<&'a SecretId> {
-    let specs = content.services.values().map(|entry| &entry.spec).filter(|spec| !spec.mode.is_job());
-    let mut used = specs.flat_map(|spec| spec.task.containers()).flat_map(|container| &container.secrets);
-    used.find(|used| used.secret_name == name).map(|used| &used.secret_id)
+    match current.source.variables.iter().find(is_its_source) {
+        Some((variable, _)) => Err(Denied::BadRequest(format!(
+            "{} has its value from the stack's variable {variable}: change it with `skep env set -p {stack} {variable}`",
+            in_use.plain_name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// An operator's object belongs to the stack that its name begins with.

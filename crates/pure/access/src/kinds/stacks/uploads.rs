@@ -1,6 +1,7 @@
 //! Finds or creates the objects that a deploy needs: networks, and versions of secrets, configs and mounted project
 //! files. They are stored before the stack's new revision, which refers to them.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use skep_model::containers::secret::VersionOrigin;
@@ -25,12 +26,17 @@ const ID_STRIDE: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
 
 pub(super) struct Uploads<'a> {
     request: &'a Request<'a>,
-    present: &'a Present<'a>,
+    pub(super) present: &'a Present<'a>,
     /// Ids of the secrets and configs that the stack's services have or are about to get.
     in_use: BTreeSet<&'a str>,
     last_id: u128,
     pub(super) steps: Vec<Step>,
     pub(super) warnings: Vec<String>,
+    /// Sentences for the plan.
+    pub(super) remarks: Vec<String>,
+    /// The networks that `steps` create.
+    new_networks: Vec<(NetworkId, NetworkSpec)>,
+    known_keys: OnceCell<BTreeSet<String>>,
 }
 
 /// Asks for all the networks that the swarm lacks in one fact request.
@@ -58,7 +64,22 @@ impl<'a> Uploads<'a> {
             in_use.extend(container.configs.iter().map(|used| used.config_id.as_str()));
             in_use.extend(container.shipped.iter().filter_map(|files| Some(files.config()?.0.as_str())));
         }
-        Self { request, present, in_use, last_id: request.facts.id, steps: Vec::new(), warnings: Vec::new() }
+        Self {
+            request,
+            present,
+            in_use,
+            last_id: request.facts.id,
+            steps: Vec::new(),
+            warnings: Vec::new(),
+            remarks: Vec::new(),
+            new_networks: Vec::new(),
+            known_keys: OnceCell::new(),
+        }
+    }
+
+    /// See [`super::keys::known`].
+    pub(super) fn known_keys(&self) -> &BTreeSet<String> {
+        self.known_keys.get_or_init(|| super::keys::known(self.present))
     }
 
     /// Makes other ids than a second set of uploads of the same request, so that equal ids mean equal objects.
@@ -109,6 +130,9 @@ impl<'a> Uploads<'a> {
             self.check_is_unchanged(asked_for, live, defaults)?;
             return Ok((id.clone(), live.clone()));
         }
+        if let Some(created) = self.new_networks.iter().find(|(_, spec)| spec.name == *name) {
+            return Ok(created.clone());
+        }
         let spec = NetworkSpec { labels: self.own_labels(&asked_for.labels), ..asked_for.clone() };
         self.request.authorize(|operator| operator.may_create_network(&spec))?;
         if networks::local_name(self.request, name)? == Some(name) {
@@ -126,6 +150,7 @@ impl<'a> Uploads<'a> {
         let takes_keys = network.keys.is_some();
         let admitted = self.request.admit(vec![Change::CreateNetwork(Box::new(network))]);
         self.steps.push(Step { admitted, takes_keys });
+        self.new_networks.push(created.clone());
         Ok(created)
     }
 
@@ -164,7 +189,7 @@ impl<'a> Uploads<'a> {
             }
             return Err(conflict(format!(
                 "the network {name} exists with another `{key}`, and a network cannot change: give it a new `name`, \
-                 or run `skep down -p {}` first, which keeps the volumes, but removes the services and their secrets",
+                 or run `skep down -p {}` first, which keeps the volumes",
                 self.present.name
             )));
         }

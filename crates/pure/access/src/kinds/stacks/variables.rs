@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use skep_model::data::volume::database::Database;
 use skep_model::deploys::automation::cron::is_one_off;
 use skep_model::deploys::stack::variables::{VariableChange, Variables, differences, name_at};
-use skep_model::deploys::stack::{Content, DataStep, Origin, Source, Stack};
+use skep_model::deploys::stack::{Content, DataStep, Origin, Revision, Stack};
 use skep_model::resource::ResourceKey;
 use skep_model::services::service::ServiceSpec;
 use skep_model::services::storage::holds_data;
@@ -14,7 +14,7 @@ use skep_store::{Change, View};
 
 use super::present::Present;
 use super::revisions::{self, Draft};
-use super::{selection, steps};
+use super::{merge, selection, specs, steps};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::Deployment;
@@ -48,7 +48,25 @@ pub(crate) fn store(
         });
         return Ok(admitted);
     };
+    let with_variables = |revision: &Revision| {
+        let mut source = revision.source.clone();
+        source.set_variables(variables.clone(), &revision.source.running_variables());
+        source
+    };
     check_is_idle(&present)?;
+    // A new revision would count as a deploy that has succeeded, although nothing runs.
+    if view.is_taken_down(stack) || view.failed_first_deploy(stack).is_some() {
+        let fallback = present.good.filter(|good| good.number != current.number && !good.source.files.is_empty());
+        let rewritten = fallback.into_iter().chain([current]).map(|revision| {
+            revisions::storing(&present, Revision { source: with_variables(revision), ..revision.clone() })
+        });
+        let mut admitted = request.admit_as("stack.variables", stack, rewritten.collect::<Result<_>>()?);
+        admitted
+            .batch
+            .changes
+            .extend(present.stored.iter().map(|stored| view.put(stored.with_status(stored.status.clone()))));
+        return Ok(admitted);
+    }
     if present.coming.is_some() {
         return Err(Denied::BadRequest(format!(
             "{stack} is being deployed, and a failure would undo the change: try again after that"
@@ -59,7 +77,7 @@ pub(crate) fn store(
         origin: origin_of_change(&before, &variables),
         author,
         content: selection::unchanged(&present),
-        source: &Source { variables, ..current.source.clone() },
+        source: &with_variables(current),
         takes_back_writers: false,
         data_step: DataStep::default(),
         starts: Vec::new(),
@@ -93,9 +111,19 @@ pub(super) fn check_are_current(view: &View, deployment: &Deployment) -> Result<
     Ok(())
 }
 
-/// Limits `content` to the services that differ from `old`, which the same files give with the old variables.
-/// Returns their names.
+/// Limits `content` to the services of a first deploy that has failed, which a new variable tries again. Returns their
+/// names.
+pub(super) fn limit_to_failed(failed: &Revision, content: &mut Content) -> BTreeSet<String> {
+    let names = BTreeSet::from_iter(failed.content.services.keys().cloned());
+    content.services.retain(|name, _| names.contains(name));
+    content.services.values_mut().for_each(|entry| entry.gates.retain(|gate| names.contains(&gate.service)));
+    names
+}
+
+/// Limits `content` to its differences from `old`, which the same files give with the old variables. Returns the names
+/// of the services that change. `request` has the uploads.
 pub(super) fn limit(
+    request: &Request<'_>,
     present: &Present<'_>,
     old: &Content,
     content: &mut Content,
@@ -109,20 +137,17 @@ pub(super) fn limit(
         let is_changed = running.services.get(name).is_some_and(|live| passwords(&live.spec) != passwords(&entry.spec));
         is_changed && Database::of(&entry.spec.task.container).is_some_and(Database::follows_passwords)
     });
-    for (name, entry) in content.services.iter().filter(|(name, entry)| old.services.get(*name) != Some(entry)) {
-        let short_name = entry.spec.short_name();
+    for (name, entry) in content.services.iter_mut().filter(|(name, entry)| old.services.get(*name) != Some(entry)) {
+        let short_name = entry.spec.short_name().to_owned();
         let has_run_once =
             present.live.get(name.as_str()).is_some_and(|service| super::chores::runs_once(present.view, service));
         let Some(live) = running.services.get(name).filter(|_| !is_one_off(&entry.spec) && !has_run_once) else {
             warnings.push(format!("{short_name} does not run now, and gets the change with the next deploy"));
             continue;
         };
-        let is_like = |other: &ServiceSpec| essence(other) == essence(&live.spec);
-        if !is_like(&entry.spec) && !old.services.get(name).is_some_and(|old| is_like(&old.spec)) {
-            return Err(Denied::BadRequest(format!(
-                "nothing was changed, because more than the variables would change in {short_name}: it was edited by \
-                 hand, or an earlier change still waits for a deploy. Deploy the stack first, or add --no-deploy"
-            )));
+        if let Some(old) = old.services.get(name) {
+            *entry = merge::services(old, entry, live)?;
+            specs::admit(request, present, None, entry).map_err(|denied| denied.about("service", name))?;
         }
         if !has_known_database
             && entry.spec.task.mounts().any(|mount| !mount.read_only && holds_data(mount))
@@ -134,15 +159,6 @@ pub(super) fn limit(
         chosen.insert(name.clone());
     }
     selection::keep_others(present, &chosen, content).map(|()| chosen)
-}
-
-/// Leaves out the parts that follow from the caller and the flags of a deploy.
-fn essence(spec: &ServiceSpec) -> ServiceSpec {
-    let mut spec = spec.clone();
-    spec.task.force_update = 0;
-    (spec.update, spec.rollback, spec.rollback_chosen_by) = (None, None, None);
-    spec.task.containers_mut().for_each(|(_, container)| container.pull_auth = None);
-    spec
 }
 
 fn passwords(spec: &ServiceSpec) -> Vec<&str> {

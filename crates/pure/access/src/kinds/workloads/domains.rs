@@ -55,6 +55,13 @@ fn refusal(spec: &ServiceSpec, wanted: &Claims, other: &ServiceSpec, held: &Clai
         (true, false) => {
             Some(format!("{name} has further domains, and only all can be taken: remove {clash} from it first"))
         }
+        // Another copy of the project would put a stack with empty volumes behind the domain.
+        (false, _) if wanted.covers(held) && spec.short_name() == other.short_name() && holder != name => {
+            Some(format!(
+                "{clash} belongs to the service {name}. If this is the same project, deploy it with -p {holder}. Else choose \
+             another, or take it with the label {TAKE_LABEL}={holder}"
+            ))
+        }
         (false, _) if wanted.covers(held) => Some(format!(
             "{clash} belongs to the service {name}. Choose another, or take it with the label {TAKE_LABEL}={holder}"
         )),

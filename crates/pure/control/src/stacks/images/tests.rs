@@ -57,7 +57,7 @@ impl Scene {
     fn enter(&mut self, phase: Phase) {
         let wanted = self.revision.as_ref().unwrap().number;
         let rollout = Some(Rollout { revision: wanted, phase, since: Timestamp::ZERO, begun: Default::default() });
-        let stack = Stack { wanted, is_edited: false, is_removed: false };
+        let stack = Stack { wanted, ..Stack::default() };
         self.put(Resource::with_status("shop", stack, StackStatus { rollout, ..StackStatus::default() }));
     }
 

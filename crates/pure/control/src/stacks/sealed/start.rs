@@ -79,7 +79,7 @@ impl<'a> Work<'a> {
 
         let preview = Preview { sealed_copy_of: Some(production.clone()), ..Preview::default() };
         self.plan.push(view.put(Resource::new(&name, preview)));
-        self.plan.push(view.put(Resource::new(&name, Stack { wanted: 1, is_edited: false, is_removed: false })));
+        self.plan.push(view.put(Resource::new(&name, Stack { wanted: 1, ..Stack::default() })));
         let mut restore = (!volumes.is_empty()).then_some(DataStep::Restore(volumes));
         for (content, number) in has_present.then_some(present).into_iter().chain(release).zip(1..) {
             let revision = Revision {

@@ -91,10 +91,14 @@ pub(crate) fn protected_volumes(view: &View, stack: &str) -> BTreeSet<String> {
                 .backup_history(TargetSlot::First, name)
                 .is_some_and(|it| it.schedule.is_some() || it.last_good.is_some())
     };
+    // A stack that was taken down has no services until its deploy has passed the backup.
+    let before_down =
+        if view.services_of(stack).next().is_none() { view.volumes_of_stack(stack) } else { BTreeSet::new() };
     let is_written = |name: &str| {
-        uses.mounts(name).any(|(service, mount)| {
-            mount.is_written && service.spec.labels.get(STACK_LABEL).is_some_and(|own| own == stack)
-        })
+        before_down.contains(name)
+            || uses.mounts(name).any(|(service, mount)| {
+                mount.is_written && service.spec.labels.get(STACK_LABEL).is_some_and(|own| own == stack)
+            })
     };
     let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
     homed.map(|volume| volume.name).filter(|name| is_protected(name) && is_written(name)).map(str::to_owned).collect()

@@ -12,7 +12,7 @@ use skep_model::deploys::stack::previews::Preview;
 use skep_model::deploys::stack::{DataStep, Revision};
 use skep_model::services::service::Service;
 use skep_model::{NodeId, STACK_LABEL, ServiceId, VolumeId};
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::run::{HOST_AWAITED, Run, Scene};
 use crate::fit::Destinations;
@@ -186,10 +186,9 @@ pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
             run.status.failures.insert(name, "the swarm has no record of the volume any more".to_owned());
             continue;
         };
-        if let Some(source) =
-            run.spec.work.restorations().and_then(|all| all.get(&name)).filter(|source| source.from == name)
-        {
-            note_source(scene, &name, &source.snapshot);
+        match run.spec.work.restorations().and_then(|all| all.get(&name)) {
+            Some(source) if source.from == name => note_source(scene, &name, &source.snapshot),
+            _ => volume.status.has_foreign_data = scene.view.format() >= Format::FIFTH,
         }
         moves::cancel(&mut volume);
         volume.retire_standby(now);

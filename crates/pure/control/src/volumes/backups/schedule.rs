@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use skep_model::admin::access::LastRevocation;
 use skep_model::data::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, Method, ReleaseBackup, SWARM_STATE, Work};
 use skep_model::deploys::stack::{DataStep, Revision, Stack};
+use skep_model::resource::ONLY;
 
 use super::run::{Run, Scene};
 use crate::volumes::policies::{self, stack_of};
@@ -52,6 +54,26 @@ pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
         }
     }
     add_after_deploys(scene, runs);
+    add_after_revocation(scene, runs);
+}
+
+/// Saves the state after a person has removed or replaced a credential, so that a recovery does not bring it back.
+fn add_after_revocation(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
+    let Some(revoked_at) = scene.view.get::<LastRevocation>(ONLY).map(|last| last.spec.at) else { return };
+    let is_behind = scene.histories.get(SWARM_STATE).is_some_and(|history| {
+        history.covered_until < revoked_at && history.last_good.is_some() && revoked_at <= scene.plan.now()
+    });
+    if is_behind && !is_being_saved(runs, SWARM_STATE) {
+        add_extra(scene, runs, BTreeSet::from([SWARM_STATE.to_owned()]));
+    }
+}
+
+/// Adds a run whose snapshots push out none of the schedule's.
+fn add_extra(scene: &mut Scene<'_>, runs: &mut Vec<Run>, names: BTreeSet<String>) {
+    names.iter().for_each(|name| cover(scene, name));
+    let mut run = Run::new(scene, Work::Backup(names));
+    run.spec.is_extra = true;
+    runs.push(run);
 }
 
 /// Saves the state after a deploy, so that a recovery brings that release. If the deploy may have changed the form of
@@ -78,10 +100,7 @@ fn add_after_deploys(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
         names.insert(SWARM_STATE.to_owned());
         names.retain(is_behind);
         if !names.is_empty() && !names.iter().any(|name| is_being_saved(runs, name)) {
-            names.iter().for_each(|name| cover(scene, name));
-            let mut run = Run::new(scene, Work::Backup(names));
-            run.spec.is_extra = true;
-            runs.push(run);
+            add_extra(scene, runs, names);
         }
     }
 }

@@ -30,7 +30,7 @@ pub struct DataHistory {
 pub struct Password {
     /// It tells only whether the password is another one.
     pub digest: String,
-    /// True once a deploy has changed it. From then on each start sets it in the data, which may come from a backup.
+    /// True once the data may have another password. From then on each start sets it, unless the data has got it.
     pub has_changed: bool,
 }
 

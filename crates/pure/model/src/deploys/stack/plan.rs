@@ -27,6 +27,8 @@ pub struct DataPlan {
     pub changes: Vec<String>,
     /// Sentences about local files that have no effect on the swarm's.
     pub notes: Vec<String>,
+    /// Sentences about the keys and variables that keep their present values, and about the release's commit.
+    pub remarks: Vec<String>,
     /// The client makes these before the deploy.
     pub imports: Vec<PlannedImport>,
     /// Volumes of which the deploy first sets a copy aside.

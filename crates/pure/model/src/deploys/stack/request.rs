@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::project::StackProject;
 use super::revision::{Gate, Source};
 use super::tree::TreeRequest;
 use crate::Labels;
@@ -26,10 +27,30 @@ pub struct StackRequest {
     pub external_volumes: BTreeSet<String>,
     /// The variables that the last deploy had, and that the files now find unset, each with its former place.
     pub lost_variables: BTreeMap<String, String>,
+    /// The variables of env files and of the shell that a stored variable overrides although a person has just edited
+    /// them, each with its place.
+    pub overridden_edits: BTreeMap<String, String>,
+    /// The variables of env files and of the shell that nobody has edited since the folder's last deploy.
+    pub unedited_variables: BTreeMap<String, UneditedVariable>,
+    /// Full names of the secrets that a person has edited since then.
+    pub edited_secrets: BTreeSet<String>,
+    /// Names of the unset variables that leave a password empty, unless the last deploy named them too.
+    pub empty_passwords: BTreeSet<String>,
+    /// `None` if the files do not come from a client's folder.
+    pub project: Option<StackProject>,
+    /// Sentences for the plan.
+    pub remarks: Vec<String>,
     pub trees: Vec<TreeRequest>,
     pub source: Source,
     /// For a preview: the paths of env files and secrets in production's volumes, by volume.
     pub private_files_of_production: BTreeMap<String, BTreeSet<String>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UneditedVariable {
+    pub value: SecretBytes,
+    /// The path of its file, or other words for its place.
+    pub origin: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

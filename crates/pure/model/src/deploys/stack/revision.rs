@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::variables::Variables;
+use super::commit::SourceCommit;
+use super::variables::{StackVariable, Variables};
 use crate::NetworkId;
+use crate::admin::access::Role;
 use crate::containers::secret::SecretBytes;
 use crate::data::backup::{Loader, Restoration};
 use crate::data::volume::database;
@@ -80,6 +82,16 @@ impl Revision {
     /// The name of the resource. A stack's name has no `@`.
     pub fn key(stack: &str, number: u64) -> String {
         format!("{stack}@{number}")
+    }
+
+    /// Release 0.4.0 stored a commit only in the origin.
+    pub fn commit(&self) -> Option<SourceCommit> {
+        self.source.commit.clone().or_else(|| match &self.origin {
+            Origin::Git { commit, subject } => {
+                Some(SourceCommit { hash: commit.clone(), subject: subject.clone(), ..SourceCommit::default() })
+            }
+            _ => None,
+        })
     }
 }
 
@@ -167,6 +179,45 @@ pub struct Source {
     pub private: SecretBytes,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: Variables,
+    /// The names in `variables` that wait for the next deploy, each with the value that the services still have.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub waiting: BTreeMap<String, Option<StackVariable>>,
+    /// `None` for files from outside a repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<SourceCommit>,
+    /// By the service's name in the Compose file.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub builds: BTreeMap<String, BuildRecord>,
+}
+
+/// The inputs and the result of a service's build, by which another stack can take the image without building it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildRecord {
+    /// Digest of the context, the Dockerfile, the arguments, the secrets, the target and the platform.
+    pub inputs: String,
+    /// Ids of the images, with commas between those of several architectures.
+    pub images: String,
+    /// The role of the deploy. Its client has computed `inputs`, so only the stacks of that role can rely on them.
+    pub role: Role,
+    /// True if the images were taken from another stack.
+    pub is_promoted: bool,
+}
+
+impl Source {
+    /// The stored variables as the services have them.
+    pub fn running_variables(&self) -> Variables {
+        let mut running = self.variables.clone();
+        running.retain(|name, _| !self.waiting.contains_key(name));
+        running.extend(self.waiting.iter().filter_map(|(name, old)| Some((name.clone(), old.clone()?))));
+        running
+    }
+
+    /// Sets the stored variables. Those that differ from `running` wait for the next deploy.
+    pub fn set_variables(&mut self, stored: Variables, running: &Variables) {
+        let names = super::variables::differences(running, &stored).into_iter().map(|(name, _)| name);
+        self.waiting = names.map(|name| (name.to_owned(), running.get(name).cloned())).collect();
+        self.variables = stored;
+    }
 }
 
 impl Content {
@@ -197,6 +248,19 @@ impl Content {
             pending.extend(gates.map(|gate| gate.service.clone()).filter(|other| names.insert(other.clone())));
         }
         names
+    }
+
+    /// Replaces networks that were removed and created again. `renewed` has each new network by the old id.
+    pub fn replace_networks(&mut self, renewed: BTreeMap<NetworkId, (NetworkId, NetworkSpec)>) {
+        for spec in self.services.values_mut().map(|entry| &mut entry.spec) {
+            for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
+                if let Some((_, (id, _))) = renewed.iter().find(|(old, _)| old.as_str() == attachment.target) {
+                    attachment.target = id.to_string();
+                }
+            }
+        }
+        self.networks.retain(|id, _| !renewed.contains_key(id));
+        self.networks.extend(renewed.into_values());
     }
 
     /// Whether another service waits for this one to complete.

@@ -28,7 +28,7 @@ impl std::fmt::Debug for StackVariable {
     }
 }
 
-/// The variables of a stack before its first deploy, and after its removal: the volumes that stay need their passwords.
+/// The variables of a stack before its first deploy, and after its removal.
 /// The resource has the stack's name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptVariables {

@@ -57,8 +57,34 @@ pub struct StackRow {
     pub deploy_failure: String,
     /// Null unless the stack follows a branch.
     pub git: Option<GitRow>,
+    /// The commit that runs; null if the files came from no repository, or the stack is taken down.
+    pub commit: Option<CommitRow>,
     /// The stack of which this one is a preview; else empty.
     pub preview_of: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CommitRow {
+    pub hash: String,
+    /// Empty if it is not known.
+    pub branch: String,
+    pub subject: String,
+    /// True if the deploy had files that were not committed.
+    pub has_changes: bool,
+}
+
+impl From<crate::deploys::stack::commit::SourceCommit> for CommitRow {
+    fn from(commit: crate::deploys::stack::commit::SourceCommit) -> Self {
+        Self { hash: commit.hash, branch: commit.branch, subject: commit.subject, has_changes: commit.has_changes }
+    }
+}
+
+impl CommitRow {
+    /// Returns words such as `3fa91c2 on main, with uncommitted changes`.
+    pub fn describe(&self) -> String {
+        crate::deploys::stack::commit::describe(&self.hash, &self.branch, self.has_changes)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,8 +235,12 @@ pub struct RevisionRow {
     pub origin: String,
     /// The origin in words, such as `rollback to revision 3`, or a commit's subject.
     pub description: String,
-    /// Empty unless it came from git.
+    /// The commit of its files; empty if they came from no repository.
     pub commit: String,
+    /// The branch of that commit; empty if it is not known.
+    pub branch: String,
+    /// True if some of its files were not committed.
+    pub has_changes: bool,
     /// Its outcome. The state is `waiting`, `deploying`, `rolling back`, `deployed`, `rolled back`, `failed`,
     /// `superseded`, `interrupted` or `found`.
     pub outcome: Health,

@@ -43,6 +43,7 @@ open_enum! {
         Stopped = "stopped",
         Stopping = "stopping",
         Superseded = "superseded",
+        TakenDown = "taken down",
         Template = "template",
         TryFailed = "try failed",
         Unchanged = "unchanged",

@@ -97,7 +97,9 @@ impl<'a> Comparison<'a> {
     /// Returns the service before the write. The mounts of a deploy under way have been checked, and count as done.
     pub(super) fn earlier(&self, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
         let coming = self.coming.get(spec.name.as_str()).copied();
-        coming.filter(|coming| coming.task.mounts().eq(spec.task.mounts())).or_else(|| self.live(&spec.name))
+        let before_down = || Some(&self.view.before_down(stack_of(spec)?, &spec.name)?.spec);
+        let coming = coming.filter(|coming| coming.task.mounts().eq(spec.task.mounts()));
+        coming.or_else(|| self.live(&spec.name)).or_else(before_down)
     }
 
     /// Returns the specs that the service has had: its previous one, and those of its stack's good revisions.

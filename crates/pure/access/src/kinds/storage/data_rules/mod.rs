@@ -43,6 +43,7 @@ pub(crate) fn enforce(request: &Request<'_>, intent: &Intent, mut admitted: Admi
     };
     let comparison = Comparison::of(request.view, &admitted);
     let mut findings = Findings::new(&comparison, given_up);
+    findings.named.extend(admitted.reply.given_up.iter().cloned());
     let loses_variables = match intent {
         Intent::Deploy(deployment) if !comparison.revisions.is_empty() => {
             variables::check_unset(&deployment.requested, &mut findings)

@@ -9,7 +9,8 @@ use skep_model::data::volume::mounts::FOLDER_LABEL;
 use skep_model::data::volume::writers::Program;
 use skep_model::data::volume::{HostVolumes, Volume};
 use skep_model::deploys::stack::plan::DataPlan;
-use skep_model::deploys::stack::{Content, Revision};
+use skep_model::deploys::stack::project::StackProject;
+use skep_model::deploys::stack::{Content, Revision, Stack};
 use skep_model::services::service::ServiceSpec;
 use skep_store::View;
 
@@ -156,7 +157,12 @@ impl Start {
 }
 
 /// Whether another stack is gone, or has the services that the new one has, with the same programs.
+///
+/// A stack that knows its project needs no guess: the client refuses a deploy from its renamed folder.
 fn may_be_same_project(view: &View, other: &str, stack: &str, content: &Content) -> bool {
+    if view.get::<StackProject>(other).is_some() && view.get::<Stack>(other).is_some() {
+        return false;
+    }
     let program = |spec: &ServiceSpec| Program::new(&spec.task.container.image, &[], &[]).image;
     let count = view.services_of(other).count();
     (count == 0 || count == content.services.len())

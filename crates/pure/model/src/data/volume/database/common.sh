@@ -48,5 +48,18 @@ is_due() {
     return 1
 }
 
+# The data has a record of the passwords that skep last set in it. So the record follows every copy and every restore,
+# and a restart leaves a password alone that somebody has set by SQL. It is too short to tell a password.
+RECORD=.skep-passwords
+
+digest_of_passwords() { for variable in $due; do value "$variable"; done | sha256sum | cut -c 1-8; }
+
+has_passwords() { [ -s "$folder/$RECORD" ] && [ "$(cat "$folder/$RECORD")" = "$(digest_of_passwords)" ]; }
+
+# The server's own tools, such as pg_basebackup, must be able to read the record.
+record_passwords() {
+    (umask 077 && digest_of_passwords >"$folder/$RECORD" && chown "$(stat -c %u:%g "$folder/.")" "$folder/$RECORD") || true
+} 2>/dev/null
+
 # A failure does not stop the server, which could then not be rolled back either.
 report_failure() { echo "skep: cannot set the password of $1 in this database; change it by hand" >&2; }

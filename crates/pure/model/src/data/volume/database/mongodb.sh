@@ -24,7 +24,7 @@ after_load() { :; }
 
 # A server without authentication, which only this container reaches, sets the password and ends.
 before_start() {
-    [ -e "$folder/WiredTiger" ] || return 0
+    [ -e "$folder/WiredTiger" ] && ! has_passwords || return 0
     as_owner=
     [ "$(id -u)" != 0 ] || as_owner="chroot --userspec $(stat -c %u:%g "$folder/WiredTiger") /"
     # shellcheck disable=SC2086 # it has several words
@@ -33,8 +33,10 @@ before_start() {
     await_helper grep -q ':69DB 0*:0* 0A' /proc/net/tcp
     HOME=/dev/shm "$client" --quiet --port 27099 admin --eval '
         const variable = (name) => typeof process == "object" ? process.env[name] : _getEnv(name);
-        db.changeUserPassword(variable("ADMIN"), variable("NEW_PASSWORD"))' >/dev/null || report_failure "$user"
+        db.changeUserPassword(variable("ADMIN"), variable("NEW_PASSWORD"))' >/dev/null &&
+        is_set=1 || { is_set= && report_failure "$user"; }
     unset NEW_PASSWORD ADMIN
     kill "$helper"
-    wait "$helper"
+    # The new password is on the disk only when the server has ended.
+    wait "$helper" && [ -n "$is_set" ] && record_passwords
 }

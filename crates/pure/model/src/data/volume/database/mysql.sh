@@ -36,7 +36,7 @@ after_load() {
 
 # The server runs these statements before it accepts a client, so they need no old password.
 before_start() {
-    [ -d "$folder/mysql" ] || return 0
+    [ -d "$folder/mysql" ] && ! has_passwords || return 0
     MYSQL_HOME=$(mktemp -d /dev/shm/skep.XXXXXX) || return 0
     export MYSQL_HOME MARIADB_HOME="$MYSQL_HOME"
     {
@@ -52,4 +52,6 @@ before_start() {
     } >"$MYSQL_HOME/passwords.sql"
     printf '[mysqld]\ninit-file=%s\n' "$MYSQL_HOME/passwords.sql" >"$MYSQL_HOME/my.cnf"
     chown -R "$(stat -c %u "$folder/mysql")" "$MYSQL_HOME"
+    # The server accepts clients only after these statements.
+    (await_server && record_passwords) </dev/null >/dev/null 2>&1 &
 }

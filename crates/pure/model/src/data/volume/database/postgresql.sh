@@ -54,14 +54,15 @@ has_primary_data() {
 # A first server, which no client finds, sets the password and ends. It has the service's own settings, such as those
 # that archive the log.
 before_start() {
+    has_primary_data && has_passwords && return 0
     if takes_options "$@" && has_primary_data; then
         start_helper "$@" -c listen_addresses= -c unix_socket_directories=/dev/shm -p 5432
-        (export PGHOST=/dev/shm PGPORT=5432 && await_helper pg_isready -q -U "$user" -d postgres && set_password) ||
-            report_failure "$user"
+        (export PGHOST=/dev/shm PGPORT=5432 && await_helper pg_isready -q -U "$user" -d postgres && set_password) &&
+            record_passwords || report_failure "$user"
         kill -INT "$helper"
         wait "$helper"
     else
         # The server adopts this process, and takes any other exit code than 0 for a crash of its own.
-        ({ await_server && set_password; } || report_failure "$user") </dev/null &
+        ({ await_server && set_password && record_passwords; } || report_failure "$user") </dev/null &
     fi
 }

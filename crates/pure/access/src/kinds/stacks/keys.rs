@@ -1,0 +1,281 @@
+//! A stack's *keys* are its secrets and the passwords in its variables. A key changes only when a person changes it
+//! (ADR 0051). This module keeps replaced keys out of deploys, rollbacks and the runs of jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::containers::secret::SecretBytes;
+use skep_model::deploys::automation::cron::is_one_off;
+use skep_model::deploys::stack::keys::{ReplacedKeys, digest};
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::deploys::stack::variables::name_at;
+use skep_model::deploys::stack::{Content, Stack};
+use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::{ContainerSpec, SecretReference};
+use skep_model::worker::mask::secret_in_variable;
+use skep_store::{Change, Format, View};
+
+use super::present::Present;
+use super::uploads::Uploads;
+use crate::denied::{Denied, Result};
+use crate::intent::{Deployment, RollbackKeys};
+use crate::kinds::workloads::stored_blob::BlobId;
+
+/// Returns the name and the password of a line of a container's variables, if it has one.
+fn password_in(line: &str) -> Option<(&str, &str)> {
+    Some((line.split_once('=')?.0, secret_in_variable(line)?))
+}
+
+/// Returns the line with another password in place of its own.
+fn with_password(line: &str, password: &str) -> Option<String> {
+    let own = secret_in_variable(line)?;
+    let start = own.as_ptr().addr() - line.as_ptr().addr();
+    Some([&line[..start], password, &line[start + own.len()..]].concat())
+}
+
+/// Returns the passwords in the variables of a content's services, by `SERVICE/VARIABLE`. A job has the keys of its
+/// last run, which say nothing about the present ones.
+fn passwords(content: &Content) -> BTreeMap<String, &str> {
+    let mut all = BTreeMap::new();
+    for (service, entry) in content.services.iter().filter(|(_, entry)| !is_one_off(&entry.spec)) {
+        let lines = entry.spec.task.containers().flat_map(|container| &container.env);
+        all.extend(
+            lines.filter_map(|line| password_in(line)).map(|(name, value)| (format!("{service}/{name}"), value)),
+        );
+    }
+    all
+}
+
+/// Returns the passwords of a content, and its secrets by name.
+fn keys<'a>(view: &'a View, content: &'a Content) -> BTreeMap<String, &'a [u8]> {
+    let mut specs = Vec::from_iter(content.services.values().map(|entry| &entry.spec));
+    specs.sort_by_key(|spec| !is_one_off(spec));
+    let used = specs.into_iter().flat_map(|spec| spec.task.containers()).flat_map(|container| &container.secrets);
+    let secrets =
+        used.filter_map(|used| Some((used.secret_name.clone(), view.secret(&used.secret_id)?.data.0.as_slice())));
+    secrets.chain(passwords(content).into_iter().map(|(place, password)| (place, password.as_bytes()))).collect()
+}
+
+/// Returns the digests of all keys that the stack is known to have run with.
+pub(super) fn known(present: &Present<'_>) -> BTreeSet<String> {
+    let view = present.view;
+    let stored = view.get::<ReplacedKeys>(present.name).into_iter().flat_map(|stored| stored.spec.digests.clone());
+    let good = view.good_revisions(present.name).into_iter().flat_map(|revision| keys(view, &revision.content));
+    good.map(|(place, value)| digest(&place, value)).chain(stored).collect()
+}
+
+/// Records the keys that differ between the kept revisions, so that they are known when those revisions are gone.
+pub(super) fn remember(present: &Present<'_>) -> Option<Change> {
+    let view = present.view;
+    let newest = keys(view, &present.good.filter(|_| view.format() >= Format::FIFTH)?.content);
+    let stored = view.get::<ReplacedKeys>(present.name).map(|stored| stored.spec.clone()).unwrap_or_default();
+    let mut record = stored.clone();
+    for revision in view.good_revisions(present.name) {
+        let mut replaced = keys(view, &revision.content);
+        replaced.retain(|place, value| newest.get(place).is_some_and(|newer| newer != value));
+        record.add(replaced.iter().map(|(place, value)| digest(place, value)));
+    }
+    let owner = Owner::Resource(ResourceKey::of::<Stack>(present.name));
+    (record != stored).then(|| view.put(Resource::new(present.name, record).owned_by(Some(owner))))
+}
+
+/// Returns the version in use of a secret, if the project only has a value that a person has replaced since.
+pub(super) fn secret_that_stays(
+    uploads: &mut Uploads<'_>,
+    deployment: &Deployment,
+    requested: &StackRequest,
+    name: &str,
+) -> Option<BlobId> {
+    let (present, data) = (uploads.present, &requested.secrets[name].data);
+    let in_use = *present.view.secret_versions(name).first()?;
+    let mut uses = requested.services.values().flat_map(|service| &service.secrets);
+    // A stored variable has only one value, which a person has set.
+    let is_of_variable = uses.any(|(used, file)| used == name && name_at(&file.name).is_some())
+        || requested.source.variables.values().any(|variable| variable.value.as_bytes() == data.0);
+    let is_meant = requested.edited_secrets.contains(name) || deployment.consent.leave_data.iter().any(|it| it == name);
+    if in_use.data == *data || is_of_variable || is_meant || !uploads.known_keys().contains(&digest(name, &data.0)) {
+        return None;
+    }
+    uploads.remarks.push(format!(
+        "The secret {name} keeps its value, because the project's was replaced. `--give-up {name}` returns to that."
+    ));
+    Some(BlobId::Secret(in_use.id.clone()))
+}
+
+/// Refuses a deploy that would ignore a new key, bring an old key back, or leave a password empty with nobody
+/// watching. Returns the names of `--give-up` that it has used.
+pub(super) fn check_deploy(present: &Present<'_>, deployment: &Deployment, content: &Content) -> Result<Vec<String>> {
+    let (requested, stack) = (&deployment.requested, present.name);
+    if deployment.with_old_variables.is_some() {
+        return Ok(Vec::new());
+    }
+    if deployment.is_followed && !requested.empty_passwords.is_empty() {
+        let names = Vec::from_iter(requested.empty_passwords.iter().cloned()).join(", ");
+        return Err(Denied::BadRequest(format!(
+            "a password would be empty, because these variables are not set: {names}. Set each with `skep env set -p \
+             {stack} --secret NAME`"
+        )));
+    }
+    let revived = revived_variables(present, requested, content);
+    let is_given_up = |name: &String| deployment.consent.leave_data.contains(name);
+    let describe = |variables: &BTreeMap<String, String>| {
+        let open = Vec::from_iter(variables.iter().filter(|(name, _)| !is_given_up(name)));
+        let names = Vec::from_iter(open.iter().map(|(name, origin)| format!("{name} (from {origin})"))).join(", ");
+        let flags = String::from_iter(open.iter().map(|(name, _)| format!(" --give-up {name}")));
+        open.first().map(|(first, _)| (names, (*first).clone(), flags))
+    };
+    if let Some((names, first, flags)) = describe(&requested.overridden_edits) {
+        return Err(Denied::BadRequest(format!(
+            "nothing was deployed, because the stack's stored variables override these changed values: {names}.\nTo \
+             use a new value: skep env set -p {stack} {first}\nTo keep the stored values, add:{flags}"
+        )));
+    }
+    if let Some((names, _, flags)) = describe(&revived) {
+        return Err(Denied::BadRequest(format!(
+            "nothing was deployed, because these variables have old values that were replaced since: {names}.\nGet the \
+             present values from whoever changed them.\nTo return to the old values, add:{flags}"
+        )));
+    }
+    let names = revived.into_keys().chain(requested.overridden_edits.keys().chain(requested.secrets.keys()).cloned());
+    Ok(names.filter(is_given_up).collect())
+}
+
+/// Returns the variables of the project that would give a service a replaced password, each with its place.
+fn revived_variables(present: &Present<'_>, requested: &StackRequest, content: &Content) -> BTreeMap<String, String> {
+    let base = present.base();
+    let (running, mut changed) = (passwords(&base), passwords(content));
+    changed.retain(|place, password| running.get(place).is_some_and(|running| running != password));
+    if changed.is_empty() {
+        return BTreeMap::new();
+    }
+    let known = known(present);
+    changed.retain(|place, password| known.contains(&digest(place, password.as_bytes())));
+    let has_one = |name: &str, value: &SecretBytes| {
+        let line = format!("{name}={}", String::from_utf8_lossy(&value.0));
+        changed.values().any(|password| password.as_bytes() == value.0 || secret_in_variable(&line) == Some(password))
+    };
+    let old = requested.unedited_variables.iter().filter(|(name, variable)| has_one(name, &variable.value));
+    old.map(|(name, variable)| (name.clone(), variable.origin.clone())).collect()
+}
+
+/// Gives the services of a rollback the present secrets, and the passwords that the same services have now. Returns
+/// the names of the keys that stay, and those of `asked` that return to their old values.
+pub(super) fn keep_in_rollback(
+    present: &Present<'_>,
+    variables: &RollbackKeys,
+    asked: &[String],
+    content: &mut Content,
+) -> (BTreeSet<String>, Vec<String>) {
+    let (view, base) = (present.view, present.base());
+    let (mut kept, mut given_up) = (BTreeSet::new(), Vec::new());
+    let mut stays = |name: &str, value: &[u8]| {
+        let is_old_value = |(name, old): &(String, String)| {
+            old.as_bytes() == value
+                || secret_in_variable(&format!("{name}={old}")).is_some_and(|it| it.as_bytes() == value)
+        };
+        let is_asked = asked.iter().any(|asked| asked == name);
+        let stays = !is_asked && !variables.given_up.iter().any(is_old_value);
+        given_up.extend(is_asked.then(|| name.to_owned()));
+        kept.extend(stays.then(|| name.to_owned()));
+        stays
+    };
+    for (service, entry) in content.services.iter_mut().filter(|(_, entry)| !is_one_off(&entry.spec)) {
+        for (member, container) in entry.spec.task.containers_mut() {
+            let now = base.services.get(service).and_then(|entry| entry.spec.task.container_named(member));
+            for line in &mut container.env {
+                let Some((name, password)) = password_in(line) else { continue };
+                // A URL that differs in more than its password leads to another server.
+                let is_successor =
+                    |other: &&String| *other != line && with_password(other, password).as_ref() == Some(line);
+                if let Some(newer) = now.into_iter().flat_map(|now| &now.env).find(is_successor)
+                    && stays(name, password.as_bytes())
+                {
+                    line.clone_from(newer);
+                }
+            }
+            // A secret variable follows the stack's variables.
+            for used in container.secrets.iter_mut().filter(|used| name_at(&used.file.name).is_none()) {
+                let old = view.secret(&used.secret_id).map_or(&[][..], |secret| &secret.data.0);
+                if let Some(newer) = successor(view, now, used).filter(|newer| newer.secret_id != used.secret_id)
+                    && stays(&newer.secret_name, old)
+                {
+                    *used = newer;
+                }
+            }
+        }
+    }
+    (kept, given_up)
+}
+
+/// Returns the secret that the container has at the same path now, or else the version in use of the same name.
+fn successor(view: &View, now: Option<&ContainerSpec>, used: &SecretReference) -> Option<SecretReference> {
+    let at_same_path = now.into_iter().flat_map(|now| &now.secrets).find(|other| other.file.name == used.file.name);
+    let secret_name = at_same_path.unwrap_or(used).secret_name.clone();
+    let in_use = view.secret_versions(&secret_name).first().map(|secret| &secret.id);
+    let secret_id = in_use.or(at_same_path.map(|other| &other.secret_id))?.clone();
+    Some(SecretReference { secret_id, secret_name, file: used.file.clone() })
+}
+
+/// Gives a job the keys that have replaced those of its last run. No change of a key writes to a job, because that
+/// would run it.
+pub(super) fn renew_job(present: &Present<'_>, job: &mut ServiceSpec) {
+    let (view, base) = (present.view, present.base());
+    let running = passwords(&base);
+    let good = view.good_revisions(present.name);
+    let earlier = good.iter().flat_map(|revision| passwords(&revision.content));
+    let mut successors = BTreeMap::from_iter(earlier.filter_map(|(place, old)| Some((old, *running.get(&place)?))));
+    successors.retain(|old, _| !running.values().any(|password| password == old));
+    let lasting = base.services.values().map(|entry| &entry.spec).filter(|spec| !is_one_off(spec));
+    let secrets = Vec::from_iter(lasting.flat_map(|spec| spec.task.containers()).flat_map(|it| &it.secrets));
+
+    for (_, container) in job.task.containers_mut() {
+        for line in &mut container.env {
+            let newer = secret_in_variable(line).and_then(|old| with_password(line, successors.get(old)?));
+            newer.into_iter().for_each(|newer| *line = newer);
+        }
+        for used in &mut container.secrets {
+            // Each service has its own secret for a secret variable.
+            let old = view.secret(&used.secret_id).map(|secret| &secret.data);
+            let has_had_it = |other: &&&SecretReference| {
+                let mut versions = view.secret_versions(&other.secret_name).into_iter();
+                other.file.name == used.file.name && versions.any(|version| Some(&version.data) == old)
+            };
+            let newer = match name_at(&used.file.name) {
+                Some(_) => secrets.iter().find(has_had_it).map(|other| (*other).clone()),
+                None => successor(view, None, used),
+            };
+            let is_other = |newer: &SecretReference| view.secret(&newer.secret_id).map(|secret| &secret.data) != old;
+            newer.filter(is_other).into_iter().for_each(|newer| *used = newer);
+        }
+    }
+}
+
+/// Returns the names of the keys in which two contents differ, or `None` if they differ in more than keys.
+pub(super) fn only_difference(old: &Content, new: &Content) -> Option<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    let lasting = |content: &Content| {
+        let specs = content.services.values().map(|entry| &entry.spec);
+        Vec::from_iter(specs.filter(|spec| !is_one_off(spec)).cloned())
+    };
+    let (old, mut new) = (lasting(old), lasting(new));
+    for (old, new) in old.iter().zip(&mut new) {
+        new.task.force_update = old.task.force_update;
+        for (member, container) in new.task.containers_mut() {
+            let old = old.task.container_named(member)?;
+            container.pull_auth.clone_from(&old.pull_auth);
+            for (old, line) in old.env.iter().zip(&mut container.env).filter(|(old, line)| old != line) {
+                let (name, password) = password_in(old)?;
+                *line = with_password(line, password)?;
+                names.insert(name.to_owned());
+            }
+            for (old, used) in old.secrets.iter().zip(&mut container.secrets).filter(|(old, used)| old != used) {
+                used.secret_id.clone_from(&old.secret_id);
+                names.insert(name_at(&used.file.name).unwrap_or(&used.secret_name).to_owned());
+            }
+        }
+        // These follow from the caller and the flags of a deploy.
+        (new.update, new.rollback) = (old.update, old.rollback);
+        new.rollback_chosen_by.clone_from(&old.rollback_chosen_by);
+    }
+    (old == new).then_some(names)
+}

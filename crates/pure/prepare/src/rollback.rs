@@ -1,0 +1,157 @@
+//! Prepares a rollback, which takes an old revision's files and images with the present stored variables and passwords
+//! (ADR 0051).
+//!
+//! The old files are loaded twice: as they were, and with those values. Admission control then applies the difference
+//! between the two results to the old revision.
+
+use std::collections::BTreeSet;
+
+use skep_access::{Deployment, StackRollback, rollback_target, stack_basis};
+use skep_compose::Problem;
+use skep_model::deploys::stack::request::StackRequest;
+use skep_model::deploys::stack::variables::{Variables, differences};
+use skep_model::deploys::stack::{Revision, Source};
+use skep_model::worker::mask::secret_in_variable;
+use skep_store::View;
+use skep_translate::{Bundle, local_variables, monitor_of};
+
+use crate::load::{complete, translate};
+
+/// Completes a request for a rollback. Admission control refuses one whose revision does not exist.
+pub fn roll_back(view: &View, mut rollback: StackRollback) -> Result<StackRollback, Problem> {
+    let stack = rollback.stack.clone();
+    let target = rollback.to.or_else(|| rollback_target(view, &stack)).and_then(|to| view.revision(&stack, to));
+    let Some(target) = target.filter(|target| !target.source.files.is_empty()) else { return Ok(rollback) };
+    let without_files = Source { variables: view.stack_variables(&stack), ..Source::default() };
+    let present = view.current_files(&stack).map_or(&without_files, |revision| &revision.source);
+    let values = Values::choose(target, present, &rollback.consent.leave_data);
+    let kept = Vec::from_iter(values.kept_stored.iter().chain(&values.kept_local).cloned());
+
+    // The variables must not change between this and the write.
+    if rollback.basis.is_empty() {
+        rollback.basis = stack_basis(view, &stack);
+    }
+    let mut source = target.source.clone();
+    if !kept.is_empty() {
+        let load = |variables: &Variables, names: &BTreeSet<String>| {
+            let mut bundle = Bundle::default();
+            (bundle.name, bundle.stack_variables) = (stack.clone(), variables.clone());
+            bundle.commit = target.commit();
+            bundle.take_variables(&target.source, present, names);
+            complete(view, &mut bundle, target)?;
+            bundle.keep_images();
+            translate(view, bundle, monitor_of(&target.source)).map(|translation| translation.requested)
+        };
+        let advise = |problem: Problem| {
+            let flags = String::from_iter(kept.iter().map(|name| format!(" --give-up {name}")));
+            Problem::new(format!(
+                "nothing was rolled back, because revision {} cannot be loaded with the present variables: \
+                 {problem}\nTo return to their old values too, add:{flags}",
+                target.number
+            ))
+        };
+        let mut new = load(&values.running, &values.kept_local).map_err(advise)?;
+        let old = load(&target.source.running_variables(), &BTreeSet::new()).map_err(advise)?;
+        rollback.keys.warnings = keep_images(&old, &mut new);
+        source.clone_from(&new.source);
+        let deployment = Deployment::new(new, &rollback.author);
+        let deployment = Deployment { with_old_variables: Some(old), consent: rollback.consent.clone(), ..deployment };
+        rollback.keys.reloaded = Some(Box::new(deployment));
+    }
+    source.set_variables(values.stored, &values.running);
+    rollback.keys.source = Some(Box::new(source));
+    (rollback.keys.kept, rollback.keys.given_up) = (kept, values.given_up);
+    Ok(rollback)
+}
+
+/// The variables of a rollback.
+struct Values {
+    /// The stack's variables afterwards.
+    stored: Variables,
+    /// The same as the services get them. A variable that waits for a deploy goes on waiting.
+    running: Variables,
+    /// The stored variables that stay, and differ from the old revision's.
+    kept_stored: BTreeSet<String>,
+    /// The same for the passwords in env files and in the shell.
+    kept_local: BTreeSet<String>,
+    /// The variables that return to their old values on request, each with that value.
+    given_up: Vec<(String, String)>,
+}
+
+impl Values {
+    fn choose(target: &Revision, present: &Source, asked: &[String]) -> Self {
+        let containers = target.content.services.values().flat_map(|entry| entry.spec.task.containers());
+        let lines = containers.flat_map(|container| &container.env);
+        let passwords =
+            Vec::from_iter(lines.filter_map(|line| Some((line.split_once('=')?.0, secret_in_variable(line)?))));
+        // A person may name the variable of `.env`, or the container's variable that is made from it.
+        let is_given_up = |name: &str, old: &str| {
+            let is_asked = |name: &str| asked.iter().any(|asked| asked == name);
+            is_asked(name) || passwords.iter().any(|(name, password)| is_asked(name) && *password == old)
+        };
+        let (old_stored, old_local) = (target.source.running_variables(), local_variables(&target.source));
+        let old_value = |name: &str| {
+            let stored = old_stored.get(name).map(|variable| &variable.value);
+            stored.or(old_local.get(name).map(|local| &local.value)).cloned().unwrap_or_default()
+        };
+        let mut values = Self {
+            stored: present.variables.clone(),
+            running: present.running_variables(),
+            kept_stored: BTreeSet::new(),
+            kept_local: BTreeSet::new(),
+            given_up: Vec::new(),
+        };
+        let mut names = BTreeSet::from_iter(differences(&old_stored, &values.running).iter().map(|it| it.0.to_owned()));
+        names.extend(asked.iter().filter(|name| present.waiting.contains_key(*name)).cloned());
+        for name in names {
+            let old = old_value(&name);
+            if !is_given_up(&name, &old) {
+                values.kept_stored.insert(name);
+                continue;
+            }
+            for variables in [&mut values.stored, &mut values.running] {
+                // A variable that has become secret stays so.
+                let is_secret = variables.remove(&name).is_some_and(|variable| variable.is_secret);
+                if let Some(mut variable) = old_stored.get(&name).cloned() {
+                    variable.is_secret |= is_secret && !variable.value.is_empty();
+                    variables.insert(name.clone(), variable);
+                }
+            }
+            values.given_up.push((name, old));
+        }
+        for (name, local) in local_variables(present) {
+            let old = old_value(&name);
+            let is_password = |value: &str| secret_in_variable(&format!("{name}={value}")).is_some();
+            let was_password = is_password(&old) || passwords.iter().any(|(_, password)| *password == old);
+            // A stored variable may have moved into a file.
+            let has_moved = values.kept_stored.contains(&name) && !values.running.contains_key(&name);
+            let was_set = old_local.contains_key(&name) || old_stored.contains_key(&name);
+            let has_changed = was_set && old != local.value && (was_password || is_password(&local.value));
+            if is_given_up(&name, &old) {
+                values.given_up.extend((old != local.value).then_some((name, old)));
+            } else if has_moved || has_changed {
+                values.kept_stored.remove(&name);
+                values.kept_local.insert(name);
+            }
+        }
+        values
+    }
+}
+
+/// Gives the services of `new` the images of `old`. Returns a warning for each image that a variable would change.
+fn keep_images(old: &StackRequest, new: &mut StackRequest) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, service) in &mut new.services {
+        let Some(old) = old.services.get(name) else { continue };
+        if service.spec.task.container.image != old.spec.task.container.image {
+            warnings.push(format!(
+                "{} returns to its old image, although a stored variable names {}. The next deploy takes that image \
+                 again, unless `skep env set` changes the variable",
+                service.spec.short_name(),
+                service.spec.task.container.image
+            ));
+            skep_translate::set_image(service, &old.spec.task.container.image);
+        }
+    }
+    warnings
+}
