@@ -10,7 +10,7 @@ stage() {
 }
 
 # The commits of the released programs, which the tests of upgrades run.
-RELEASES=(a661f51 f09d92d 4dc5f3f 1392117)
+RELEASES=(a661f51 f09d92d 4dc5f3f 1392117 3e07f9f)
 
 # Under sudo, the build belongs to the user whose clone this is: their Rust, their home, their files.
 builder=

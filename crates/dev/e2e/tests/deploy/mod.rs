@@ -15,6 +15,7 @@ mod images;
 mod old_tasks;
 mod previews;
 pub(crate) mod project;
+mod projects;
 mod releases;
 mod settings;
 mod slow;

@@ -3,7 +3,7 @@
 use skep_e2e::{LATER, Lab, eventually};
 
 use crate::backups::swarm::Swarm;
-use crate::released::hosts::{SECOND, THIRD, Upgrade, is_converted, new_program, released};
+use crate::released::hosts::{FOURTH, SECOND, THIRD, Upgrade, is_converted, new_program, released};
 
 #[test]
 fn the_repositories_of_a_release_are_recovered_restored_and_continued() {
@@ -11,8 +11,13 @@ fn the_repositories_of_a_release_are_recovered_restored_and_continued() {
 }
 
 #[test]
-fn the_repositories_of_the_last_release_are_recovered_restored_and_continued() {
+fn the_repositories_of_the_third_release_are_recovered_restored_and_continued() {
     recover_restore_and_continue(THIRD);
+}
+
+#[test]
+fn the_repositories_of_the_last_release_are_recovered_restored_and_continued() {
+    recover_restore_and_continue(FOURTH);
 }
 
 fn recover_restore_and_continue(release: &str) {

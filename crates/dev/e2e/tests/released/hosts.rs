@@ -15,6 +15,8 @@ pub(crate) const DECEMBER: &str = "f09d92d";
 pub(crate) const SECOND: &str = "4dc5f3f";
 /// Release 0.3.0.
 pub(crate) const THIRD: &str = "1392117";
+/// Release 0.4.0.
+pub(crate) const FOURTH: &str = "3e07f9f";
 
 /// Returns the path of a released program.
 pub(crate) fn released(commit: &str) -> PathBuf {
@@ -32,7 +34,7 @@ pub(crate) fn new_program() -> PathBuf {
 /// Whether a manager's state has the format of this build.
 pub(crate) fn is_converted(lab: &Lab, manager: usize) -> bool {
     let log = std::fs::read_to_string(lab.data_root(manager).with_file_name("daemon.log"));
-    log.expect("a daemon's log").contains("state format 4 is in use")
+    log.expect("a daemon's log").contains("state format 5 is in use")
 }
 
 /// Starts requests to port 8080 of the four hosts. It first waits until all answer reliably: a task is reported as

@@ -6,7 +6,8 @@
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, eventually};
 
-use crate::released::hosts::{SECOND, THIRD, Upgrade, is_converted, load_on_all_hosts, new_program, released};
+use crate::deploy::project::{Project, has};
+use crate::released::hosts::{FOURTH, SECOND, Upgrade, is_converted, load_on_all_hosts, new_program, released};
 
 const COMPOSE: &str = r#"
 name: shop
@@ -110,7 +111,31 @@ fn deploys_and_moves_of_volumes_work_at_every_step_of_an_upgrade_under_load() {
 
 #[test]
 fn deploys_and_moves_of_volumes_work_at_every_step_of_an_upgrade_from_the_last_release() {
-    deploy_and_move_at_every_step(THIRD);
+    deploy_and_move_at_every_step(FOURTH);
+}
+
+#[test]
+fn a_stack_of_the_last_release_keeps_its_env_file_and_learns_its_project() {
+    let Some((hosts, lab)) = Upgrade::with_size(FOURTH, 1, 0) else { return };
+    let Some(mut shell) = Shell::of(lab) else { return };
+    shell.export("OLD", &released(FOURTH).to_string_lossy());
+    shell.lab.give_busybox();
+    let task = "image: busybox, pull_policy: never, command: sleep 1d, stop_signal: SIGKILL";
+    let compose = format!("services: {{ app: {{ {task}, environment: [API_KEY, EDITION] }} }}");
+    let [shop, other] = ["shop", "other/shop"].map(|name| Project::new(&shell, name, &compose));
+    shop.write(".env", "API_KEY=laptop-key");
+    shop.write("prod.env", "API_KEY=leaked-key");
+    shop.exits(0, "EDITION=1 $OLD deploy --monitor 0s --env-file prod.env; echo API_KEY=rotated-key >prod.env");
+    shop.exits(0, "EDITION=2 skep deploy --monitor 0s --env-file prod.env");
+    let tasks = shop.tasks("app");
+
+    hosts.install(&shell.lab, 1, &new_program());
+    eventually(LATER, "the swarm is converted", || is_converted(&shell.lab, 1));
+    shop.exits(0, "EDITION=2 skep deploy --monitor 0s");
+    assert_eq!(shop.tasks("app"), tasks);
+    has(&other.deploy(1), &["of another project"]);
+    shop.exits(0, "skep rollback");
+    assert_eq!(shop.inside("app", "echo $EDITION $API_KEY"), "1 rotated-key");
 }
 
 fn deploy_and_move_at_every_step(release: &str) {

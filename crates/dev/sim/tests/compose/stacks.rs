@@ -124,9 +124,9 @@ fn a_stack_shows_the_commit_that_runs_and_an_ancestor_needs_a_confirmation() {
         deploy(&mut owner, number, image, false).unwrap();
     }
     owner.set("MODE", "stored");
-    assert_eq!(running(&owner), "22222222 on main");
-    assert!(deploy(&mut owner, 1, "app:1", false).unwrap_err().contains("older than commit 22222222"));
+    assert_eq!(running(&owner), "2222222 on main");
+    assert!(deploy(&mut owner, 1, "app:1", false).unwrap_err().contains("older than commit 2222222"));
     deploy(&mut owner, 1, "app:1", true).unwrap();
     owner.roll_back(Some(2), Consent::default()).unwrap();
-    assert_eq!(running(&owner), "22222222 on main");
+    assert_eq!(running(&owner), "2222222 on main");
 }

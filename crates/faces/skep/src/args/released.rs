@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ErrorKind};
 
 use super::Cli;
 
-const RELEASES: [&str; 4] = ["a661f51", "f09d92d", "4dc5f3f", "1392117"];
+const RELEASES: [&str; 5] = ["a661f51", "f09d92d", "4dc5f3f", "1392117", "3e07f9f"];
 
 fn released(commit: &str) -> PathBuf {
     let default = || std::env::home_dir().expect("a home folder").join(".cache/skep/released");

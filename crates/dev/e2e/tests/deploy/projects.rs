@@ -1,0 +1,130 @@
+//! Tests that a stack outlives its deploys: it knows its project, its env file, its commit and its swarm, and keeps its
+//! history after `skep down` (ADR 0062).
+
+use std::net::TcpListener;
+
+use skep_e2e::Lab;
+use skep_e2e::shell::Shell;
+
+use crate::deploy::git::{commit, serve};
+use crate::deploy::project::{DEPLOY, Project, has, swarm};
+
+const TASK: &str = "command: [httpd, -f], stop_signal: SIGKILL";
+
+fn compose(more: &str) -> String {
+    format!("services: {{ web: {{ image: busybox, pull_policy: never, {TASK}, {more} }} }}\nvolumes: {{ data: }}\n")
+}
+
+#[test]
+fn only_clones_of_its_project_deploy_a_guessed_stack_and_none_undoes_a_release() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", &compose("environment: [RELEASE=1]"));
+    let first = commit(&shop, "First");
+    shell.sh("git clone -q shop stale/shop").ok();
+    shop.edit("compose.yaml", "RELEASE=1", "RELEASE=2");
+    let fix = commit(&shop, "A security fix");
+    has(&shop.deploy(0), &[&format!("commit {fix:.7} on main.")]);
+
+    let stale = Project { shell: &shell, name: "stale/shop" };
+    has(&stale.deploy(1), &[&format!("{first:.7} is older than commit {fix:.7}"), "--yes"]);
+    let other = Project::new(&shell, "wiki/shop", &compose("environment: [RELEASE=wiki]"));
+    commit(&other, "Another project");
+    has(&other.deploy(1), &["of another project", "-p NAME"]);
+    has(&other.exits(1, "skep down"), &["of another project"]);
+    assert_eq!(shop.inside("web", "echo $RELEASE"), "2");
+
+    shell.sh("git clone -q --depth 1 file://$PWD/shop ci/shop; mv shop store").ok();
+    let ci = Project { shell: &shell, name: "ci/shop" };
+    ci.edit("compose.yaml", "RELEASE=2", "RELEASE=3");
+    ci.deploy(0);
+    for command in ["skep status || true", "skep stack history", "skep stack ls", "skep stack inspect"] {
+        has(&ci.exits(0, command), &[&format!("{fix:.7} on main, with uncommitted changes")]);
+    }
+    has(&Project { shell: &shell, name: "store" }.deploy(1), &["-p shop", "-p store"]);
+    stale.exits(0, &format!("{DEPLOY} --yes"));
+    assert_eq!(shop.inside("web", "echo $RELEASE"), "1");
+}
+
+#[test]
+fn staging_keeps_its_env_file_and_production_takes_its_image() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let services = format!("services: {{ web: {{ build: ., env_file: .env, {TASK} }} }}");
+    let shop = Project::new(&shell, "shop", &services);
+    // No second build would give the same image.
+    shop.write("Dockerfile", "FROM busybox\nCOPY release /\nRUN cat /proc/sys/kernel/random/uuid >/build\n");
+    let files = [("release", "1"), (".env", "API_KEY=live-key"), ("staging.env", "API_KEY=test-key")];
+    files
+        .iter()
+        .chain(&[(".gitignore", "*.env"), (".dockerignore", "*.env")])
+        .for_each(|(name, text)| shop.write(name, text));
+    commit(&shop, "First");
+    shop.deploy(0);
+    has(&shop.exits(1, &format!("{DEPLOY} --env-file staging.env")), &["last deployed with .env"]);
+    shop.exits(0, &format!("{DEPLOY} -p staging --env-file staging.env"));
+
+    shop.write("release", "2");
+    commit(&shop, "Second");
+    shop.exits(0, &format!("{DEPLOY} -p staging; docker builder prune -af"));
+    let staging = Project { shell: &shell, name: "staging" };
+    assert_eq!(staging.inside("web", "echo $API_KEY"), "test-key");
+    has(&shop.exits(2, "skep deploy --dry-run"), &["gets the image that staging has built"]);
+    assert!(!shop.deploy(0).contains("built sha256"));
+    assert_eq!(shop.inside("web", "cat /build; echo $API_KEY"), staging.inside("web", "cat /build") + "\nlive-key");
+
+    // The manager computes the same digest from a commit as a client from its folder.
+    let from_git = format!("{DEPLOY} -p third --git {}#main --env-file staging.env", serve(&shop));
+    has(&shop.exits(0, &from_git), &["gets the image that staging has built"]);
+
+    shop.exits(0, "rm staging.env; skep scale -d -p staging web=2");
+    let replicas = "docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' shop_web staging_web";
+    assert_eq!(shell.sh(replicas).ok(), "1\n2");
+    has(&shop.exits(1, &format!("{DEPLOY} -p staging")), &["staging.env is not here", "API_KEY"]);
+}
+
+#[test]
+fn after_down_and_pull_a_new_image_gets_its_backup_and_its_way_back() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let services = compose("volumes: ['data:/data'], labels: { skep.backup: '@daily' }");
+    let shop = Project::new(&shell, "shop", &services.replace("busybox", "'app:${TAG}'"));
+    shop.write(".env", "TAG=1");
+    let images = "for tag in 1 2; do printf 'FROM busybox\nENV TAG=%s' $tag | docker build -qt app:$tag -; done";
+    shop.exits(0, &format!("{images}; mkdir ../target; skep backup target set $PWD/../target; skep pull; {DEPLOY}"));
+    shop.inside("web", "echo today >/data/rows");
+    shop.exits(0, &format!("skep down; echo TAG=2 >.env; skep pull; skep stack ls | grep 'taken down'; {DEPLOY}"));
+    shop.inside("web", "echo converted >/data/rows");
+    shop.exits(0, "skep rollback --with-data --yes");
+    assert_eq!(shop.inside("web", "echo $TAG $(cat /data/rows)"), "1 today");
+    assert_eq!(shop.exits(0, "skep down >/dev/null; skep down -v --yes >/dev/null 2>&1; skep stack ls -q"), "");
+}
+
+#[test]
+fn a_rehearsal_is_sealed_has_no_removed_token_and_gets_no_deploy_by_chance() {
+    let Some(mut shell) = Shell::of(Lab::hosts(2)) else { return };
+    shell.lab.give_busybox();
+    let partner = TcpListener::bind((shell.lab.machine_address(), 0)).unwrap();
+    shell.export("PARTNER", &partner.local_addr().unwrap().to_string().replace(':', " "));
+    shell.export("DOCKER_CONFIG", &shell.folder.path().join("config").to_string_lossy());
+    let shop = Project::new(&shell, "shop", &compose("ports: ['8080:80']"));
+    let contexts = "docker context create one --docker host=$HOST1; docker context create two --docker host=$HOST2";
+    shop.exits(0, &format!("docker swarm init --advertise-addr $NODE1; {contexts}; {DEPLOY} --context one"));
+    shell.sh("skep token create old --role admin; mkdir target; skep backup target set $PWD/target >key; skep backup now").ok();
+    shell.sh("skep token rm old").ok();
+    let recover = "DOCKER_HOST=$HOST2 skep backup recover $PWD/target --recovery-key-file key --advertise-addr $NODE2";
+    shell.soon(
+        &format!("if {recover} --dry-run 2>&1 | grep -q 'old (admin)'; then echo back; else echo gone; fi"),
+        "gone",
+    );
+    shell.sh(recover).ok();
+    assert_eq!(shell.sh("DOCKER_HOST=$HOST2 skep token ls -q").ok(), "");
+
+    let call =
+        |host| format!("docker -H $HOST{host} exec shop_web.1 nc -z -w 5 $PARTNER && echo reached || echo refused");
+    shell.soon("get -o /dev/null -w '%{http_code}' http://$NODE2:8080", "404");
+    assert_eq!([shell.sh(&call(1)).ok(), shell.sh(&call(2)).ok()], ["reached", "refused"]);
+    for command in [DEPLOY, "skep down"] {
+        let refusal = shop.exits(1, &format!("unset DOCKER_HOST; docker context use two; {command}"));
+        has(&refusal, &["--context one", "--context two"]);
+    }
+    shell.sh("DOCKER_HOST=$HOST2 skep backup end-rehearsal --yes").ok();
+    shell.soon(&call(2), "reached");
+}
