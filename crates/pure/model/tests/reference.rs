@@ -15,6 +15,8 @@ const NOT_LABELS: &[&str] = &[
     "skep.domains",
     // No container keeps it.
     "skep.start-script",
+    // Only the leader sets it.
+    "skep.sealed",
     "skep.downloads",
     "skep.cache.v1",
     "skep.cluster.v1",

@@ -18,7 +18,9 @@ pub fn find_promotions(
     // Whoever has named the inputs of an image could have deployed any image to this stack anyway. Anybody who can
     // push has a preview, so those give nothing.
     let is_donor = |other: &str| other != stack && role.may_change(other) && view.as_preview(other).is_none();
-    let is_trusted = |record: &&BuildRecord| !record.is_promoted && view.role_has_stack(&record.role, stack);
+    let is_trusted = |record: &&BuildRecord| {
+        !record.is_promoted && record.role.parse().is_ok_and(|role| view.role_has_stack(&role, stack))
+    };
     let mut donors = Vec::from_iter(view.all::<Stack>().filter(|other| is_donor(other.name)));
     donors.sort_by_key(|other| std::cmp::Reverse(other.meta.updated_at));
 

@@ -50,7 +50,7 @@ pub fn roll_back(view: &View, mut rollback: StackRollback) -> Result<StackRollba
                 target.number
             ))
         };
-        let mut new = load(&values.running, &values.kept_local).map_err(advise)?;
+        let mut new = load(&values.stored, &values.kept_local).map_err(advise)?;
         let old = load(&target.source.running_variables(), &BTreeSet::new()).map_err(advise)?;
         rollback.keys.warnings = keep_images(&old, &mut new);
         source.clone_from(&new.source);
@@ -58,7 +58,7 @@ pub fn roll_back(view: &View, mut rollback: StackRollback) -> Result<StackRollba
         let deployment = Deployment { with_old_variables: Some(old), consent: rollback.consent.clone(), ..deployment };
         rollback.keys.reloaded = Some(Box::new(deployment));
     }
-    source.set_variables(values.stored, &values.running);
+    source.set_variables(values.stored.clone(), &values.stored);
     rollback.keys.source = Some(Box::new(source));
     (rollback.keys.kept, rollback.keys.given_up) = (kept, values.given_up);
     Ok(rollback)
@@ -66,10 +66,8 @@ pub fn roll_back(view: &View, mut rollback: StackRollback) -> Result<StackRollba
 
 /// The variables of a rollback.
 struct Values {
-    /// The stack's variables afterwards.
+    /// The stack's variables afterwards. Those that have waited for a deploy count too.
     stored: Variables,
-    /// The same as the services get them. A variable that waits for a deploy goes on waiting.
-    running: Variables,
     /// The stored variables that stay, and differ from the old revision's.
     kept_stored: BTreeSet<String>,
     /// The same for the passwords in env files and in the shell.
@@ -96,35 +94,50 @@ impl Values {
         };
         let mut values = Self {
             stored: present.variables.clone(),
-            running: present.running_variables(),
             kept_stored: BTreeSet::new(),
             kept_local: BTreeSet::new(),
             given_up: Vec::new(),
         };
-        let mut names = BTreeSet::from_iter(differences(&old_stored, &values.running).iter().map(|it| it.0.to_owned()));
-        names.extend(asked.iter().filter(|name| present.waiting.contains_key(*name)).cloned());
-        for name in names {
+        for name in Vec::from_iter(differences(&old_stored, &values.stored).iter().map(|it| it.0.to_owned())) {
             let old = old_value(&name);
             if !is_given_up(&name, &old) {
                 values.kept_stored.insert(name);
                 continue;
             }
-            for variables in [&mut values.stored, &mut values.running] {
-                // A variable that has become secret stays so.
-                let is_secret = variables.remove(&name).is_some_and(|variable| variable.is_secret);
-                if let Some(mut variable) = old_stored.get(&name).cloned() {
-                    variable.is_secret |= is_secret && !variable.value.is_empty();
-                    variables.insert(name.clone(), variable);
-                }
+            // A variable that has become secret stays so.
+            let is_secret = values.stored.remove(&name).is_some_and(|variable| variable.is_secret);
+            if let Some(mut variable) = old_stored.get(&name).cloned() {
+                variable.is_secret |= is_secret && !variable.value.is_empty();
+                values.stored.insert(name.clone(), variable);
             }
             values.given_up.push((name, old));
         }
-        for (name, local) in local_variables(present) {
+        let present_local = local_variables(present);
+        let present_values = Vec::from_iter(
+            present_local.values().map(|it| &it.value).chain(present.variables.values().map(|it| &it.value)),
+        );
+        // A key that has only got another name has not been removed.
+        let removed = old_local.iter().filter(|(name, old)| {
+            let is_set = present_local.contains_key(*name) || present.variables.contains_key(*name);
+            let is_password = secret_in_variable(&format!("{name}={}", old.value)).is_some();
+            old.is_from_file
+                && is_password
+                && !is_set
+                && !present_values.contains(&&old.value)
+                && !present.files.is_empty()
+        });
+        for (name, old) in removed {
+            match is_given_up(name, &old.value) {
+                true => values.given_up.push((name.clone(), old.value.clone())),
+                false => _ = values.kept_local.insert(name.clone()),
+            }
+        }
+        for (name, local) in present_local {
             let old = old_value(&name);
             let is_password = |value: &str| secret_in_variable(&format!("{name}={value}")).is_some();
             let was_password = is_password(&old) || passwords.iter().any(|(_, password)| *password == old);
             // A stored variable may have moved into a file.
-            let has_moved = values.kept_stored.contains(&name) && !values.running.contains_key(&name);
+            let has_moved = values.kept_stored.contains(&name) && !values.stored.contains_key(&name);
             let was_set = old_local.contains_key(&name) || old_stored.contains_key(&name);
             let has_changed = was_set && old != local.value && (was_password || is_password(&local.value));
             if is_given_up(&name, &old) {

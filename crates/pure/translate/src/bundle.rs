@@ -17,7 +17,6 @@ use skep_model::deploys::stack::variables::Variables;
 use skep_model::deploys::stack::{BuildRecord, Source};
 
 use crate::history::History;
-use crate::promotion::BuildInputs;
 
 /// Limit of the contents of all files in a bundle. The manager holds them in memory.
 pub const MAX_BUNDLE_BYTES: usize = 96 << 20;
@@ -163,6 +162,15 @@ impl std::fmt::Debug for Bundle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Bundle({:?}, files {:?}, variables {:?})", self.name, self.files.keys(), self.variables.keys())
     }
+}
+
+/// The inputs of a service's build, as its client has found them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BuildInputs {
+    pub digest: String,
+    /// The stack whose image the service gets in place of a build; else empty.
+    pub taken_from: String,
 }
 
 impl Bundle {

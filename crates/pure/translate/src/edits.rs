@@ -11,17 +11,14 @@ use skep_model::deploys::stack::request::{StackRequest, UneditedVariable};
 
 use crate::input::Input;
 use crate::source::local_variables;
-use crate::stack::Translation;
 
-impl Translation {
-    /// Returns a digest of each variable of the env files and the shell, and of each secret, by name.
-    pub fn digests_of_values(&self) -> BTreeMap<String, String> {
-        let variables = local_variables(&self.requested.source);
-        let variables = variables.iter().map(|(name, local)| (name, local.value.as_bytes()));
-        let secrets = self.requested.secrets.iter().map(|(name, secret)| (name, secret.data.0.as_slice()));
-        let place = |name: &str| format!("{}/{name}", self.requested.name);
-        variables.chain(secrets).map(|(name, value)| (name.clone(), digest(&place(name), value))).collect()
-    }
+/// Returns the digests of a request's variables and secrets, by name.
+pub(crate) fn digests(requested: &StackRequest) -> BTreeMap<String, String> {
+    let variables = local_variables(&requested.source);
+    let variables = variables.iter().map(|(name, local)| (name, local.value.as_bytes()));
+    let secrets = requested.secrets.iter().map(|(name, secret)| (name, secret.data.0.as_slice()));
+    let place = |name: &str| format!("{}/{name}", requested.name);
+    variables.chain(secrets).map(|(name, value)| (name.clone(), digest(&place(name), value))).collect()
 }
 
 /// Sorts the variables and secrets of a request by [`crate::Bundle::edited`].

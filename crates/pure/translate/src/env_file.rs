@@ -1,5 +1,6 @@
-//! Makes the files of `--env-file` stand for `.env` wherever a project reads it: in `env_file`, mounts, secrets, configs
-//! and the contexts of builds. Under Compose they replace it only in `${NAME}`, which gives staging production's keys.
+//! Makes the files of `--env-file` stand for `.env` wherever a project reads it: in `env_file`, mounts, secrets,
+//! configs and the contexts of builds. Under Compose they replace it only in `${NAME}`, which gives staging
+//! production's keys.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +14,13 @@ pub struct WithEnvFiles<'a> {
     contents: BTreeMap<String, Vec<u8>>,
     /// Absolute paths of the files of `--env-file`.
     named: Vec<String>,
+    /// The files of `--env-file` and `-f`, which are read twice, and may be pipes.
+    given: BTreeMap<String, Vec<u8>>,
 }
 
 impl<'a> WithEnvFiles<'a> {
     pub(crate) fn unchanged(files: &'a dyn Files) -> Self {
-        Self { files, contents: BTreeMap::new(), named: Vec::new() }
+        Self { files, contents: BTreeMap::new(), named: Vec::new(), given: BTreeMap::new() }
     }
 
     /// With `are_missing`, the env files of `options` are not read, and count as empty.
@@ -31,7 +34,11 @@ impl<'a> WithEnvFiles<'a> {
         if are_missing {
             own.contents.extend(own.named.iter().map(|file| (file.clone(), Vec::new())));
         }
+        let compose_files =
+            options.files.iter().map(|file| if file == "-" { file.clone() } else { path::join(&here, file) });
         // The loader reports a file that cannot be read.
+        let read = |file: String| own.read(&file, limits::FILE_BYTES).ok().map(|content| (file, content));
+        own.given = own.named.iter().cloned().chain(compose_files).filter_map(read).collect();
         let directory = locate(&own, options)?.directory;
         let mut texts = Vec::from_iter(own.named.iter().filter_map(|file| own.read(file, limits::FILE_BYTES).ok()));
         let content = match texts.len() {
@@ -60,7 +67,7 @@ impl<'a> WithEnvFiles<'a> {
 
 impl Files for WithEnvFiles<'_> {
     fn read(&self, file: &str, limit: u64) -> Result<Vec<u8>, FileError> {
-        match self.contents.get(file) {
+        match self.contents.get(file).or(self.given.get(file)) {
             Some(content) if content.len() as u64 > limit => Err(FileError::TooLarge),
             Some(content) => Ok(content.clone()),
             None => self.files.read(file, limit),

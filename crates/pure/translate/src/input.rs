@@ -33,18 +33,6 @@ pub(crate) struct Service<'a> {
     pub(crate) requested: ServiceRequest,
 }
 
-/// Returns an absolute path as seen from a folder.
-pub(crate) fn relative(mut folder: &str, path: &str) -> String {
-    let mut up = String::new();
-    loop {
-        match path::inside(folder, path) {
-            Some(rest) => return up + rest,
-            None if folder == path::parent(folder) => return path.to_owned(),
-            None => (folder, up) = (path::parent(folder), up + "../"),
-        }
-    }
-}
-
 impl Input<'_> {
     pub(crate) fn stack(&self) -> &str {
         &self.project.name
@@ -104,7 +92,7 @@ impl Input<'_> {
 
     /// Returns an absolute path as seen from the project's folder, such as `conf` or `../conf`.
     pub(crate) fn relative(&self, path: &str) -> String {
-        relative(&self.project.directory, path)
+        crate::source::relative(&self.project.directory, path)
     }
 
     /// Returns a path for a message: relative if it was written so, and never a variable's value.

@@ -61,11 +61,13 @@ use skep_model::deploys::stack::previews::PreviewIdentity;
 use skep_model::deploys::stack::variables::Variables;
 
 pub use crate::build::{Build, Context, set_image};
-pub use crate::bundle::{Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES, ProjectRun};
+pub use crate::bundle::{
+    BuildInputs, Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES, ProjectRun,
+};
 pub use crate::env_file::WithEnvFiles;
 use crate::previews::Screened;
 pub use crate::previews::{check_shell, shared_values};
-pub use crate::promotion::{BuildInputs, Promotion, SourceItem, Sources, WantedImage};
+pub use crate::promotion::{Promotion, SourceItem, Sources, WantedImage};
 pub use crate::reader::Confinement;
 use crate::reader::Reader;
 pub use crate::source::{

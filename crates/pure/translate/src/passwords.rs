@@ -17,7 +17,8 @@ fn lines_by_name(text: &str) -> BTreeMap<&str, &str> {
 }
 
 impl Bundle {
-    /// Prepares a rollback to the files of `old`: the variables `names` get the values that they have in `present`.
+    /// Prepares a rollback to the files of `old`: the variables `names` get the values that they have in `present`, and
+    /// are removed if they have none.
     ///
     /// Whole lines are copied, so a value that is made from another variable stays so.
     pub fn take_variables(&mut self, old: &Source, present: &Source, names: &BTreeSet<String>) {
@@ -27,12 +28,13 @@ impl Bundle {
         };
         let present_files = decoded(present);
         let present_lines = BTreeMap::from_iter(present_files.iter().map(|(key, text)| (key, lines_by_name(text))));
-        let mut unwritten = names.clone();
+        let (mut unwritten, present_variables) = (names.clone(), local_variables(present));
         for (key, mut text) in decoded(old) {
             let taken = assignments(&text).into_iter().filter(|(name, _)| names.contains(*name));
             let replacements = Vec::from_iter(taken.filter_map(|(name, place)| {
                 let mut files = present_lines.get(&key).into_iter().chain(present_lines.values());
-                Some((name.to_owned(), place, *files.find_map(|lines| lines.get(name))?))
+                let removal = (!present_variables.contains_key(name)).then_some("");
+                Some((name.to_owned(), place, files.find_map(|lines| lines.get(name)).copied().or(removal)?))
             }));
             for (name, place, line) in replacements.iter().rev() {
                 text.replace_range(place.clone(), line);
@@ -45,7 +47,10 @@ impl Bundle {
         // One of the two deploys had the others from its shell, or with a commit.
         let (of_shell, with_commit) = sent_variables(old);
         let secrets = Vec::from_iter(present.variables.values().filter(|variable| variable.is_secret));
-        for (name, local) in local_variables(present).into_iter().filter(|(name, _)| names.contains(name)) {
+        let removed =
+            names.iter().filter(|name| with_commit.contains_key(*name) && !present_variables.contains_key(*name));
+        self.env_file_variables.extend(removed.map(|name| (name.clone(), String::new())));
+        for (name, local) in present_variables.into_iter().filter(|(name, _)| names.contains(name)) {
             if secrets.iter().any(|secret| local.value.contains(&secret.value)) {
                 continue;
             }

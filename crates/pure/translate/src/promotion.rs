@@ -10,18 +10,9 @@ use skep_model::deploys::stack::BuildRecord;
 use skep_model::worker::images::BuildHost;
 
 use crate::build::{Build, Context};
-use crate::bundle::Bundle;
+use crate::bundle::{BuildInputs, Bundle};
 use crate::stack::Translation;
 use crate::upload::{Upload, UploadPart};
-
-/// The inputs of a service's build, as its client has found them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct BuildInputs {
-    pub digest: String,
-    /// The stack whose image the service gets in place of a build; else empty.
-    pub taken_from: String,
-}
 
 /// An image that a deploy would have to build.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +30,7 @@ pub struct WantedImage {
 pub struct Promotion {
     /// The stack that runs it.
     pub stack: String,
-    /// Ids of the images, with commas between those of several architectures.
+    /// Ids of the images, with commas between those of several architectures. Empty in a plan.
     pub images: String,
 }
 
@@ -143,7 +134,8 @@ impl Bundle {
     ) {
         for (service, digest) in digests {
             let promotion = promotions.get(&service);
-            self.images.extend(promotion.map(|promotion| (service.clone(), promotion.images.clone())));
+            let taken = promotion.filter(|promotion| !promotion.images.is_empty());
+            self.images.extend(taken.map(|promotion| (service.clone(), promotion.images.clone())));
             let taken_from = promotion.map(|promotion| promotion.stack.clone()).unwrap_or_default();
             self.build_inputs.insert(service, BuildInputs { digest, taken_from });
         }
@@ -159,7 +151,7 @@ impl Bundle {
             let record = BuildRecord {
                 inputs: format!("{:.64}", inputs.digest),
                 images: self.images.get(service)?.clone(),
-                role: self.role.clone()?,
+                role: self.role.as_ref()?.to_string(),
                 is_promoted: !inputs.taken_from.is_empty(),
             };
             Some((service.clone(), record))

@@ -170,7 +170,7 @@ pub struct LocalVariable {
     pub value: String,
     /// The path of its file, or other words for its place.
     pub origin: String,
-    pub(crate) is_from_file: bool,
+    pub is_from_file: bool,
     /// Another env file with another value.
     pub(crate) differs_in: Option<String>,
 }
@@ -214,9 +214,21 @@ pub fn named_env_files(source: &Source) -> Vec<String> {
     env_files_from(&directory, bundle.env_files.iter().map(|file| bundle.path_of(file)))
 }
 
+/// Returns an absolute path as seen from a folder.
+pub(crate) fn relative(mut folder: &str, path: &str) -> String {
+    let mut up = String::new();
+    loop {
+        match path::inside(folder, path) {
+            Some(rest) => return up + rest,
+            None if folder == path::parent(folder) => return path.to_owned(),
+            None => (folder, up) = (path::parent(folder), up + "../"),
+        }
+    }
+}
+
 /// Returns absolute paths of `--env-file` as a stack remembers them: from the project's folder, and none for `.env`.
 pub fn env_files_from(directory: &str, files: impl Iterator<Item = String>) -> Vec<String> {
-    let relative = Vec::from_iter(files.map(|file| crate::input::relative(directory, &file)));
+    let relative = Vec::from_iter(files.map(|file| relative(directory, &file)));
     if relative == [".env"] { Vec::new() } else { relative }
 }
 

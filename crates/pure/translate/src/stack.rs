@@ -40,6 +40,11 @@ pub struct Translation {
 }
 
 impl Translation {
+    /// Returns a digest of each variable of the env files and the shell, and of each secret, by name.
+    pub fn digests_of_values(&self) -> std::collections::BTreeMap<String, String> {
+        edits::digests(&self.requested)
+    }
+
     /// Refuses a stack whose images are not built yet. Such a stack can be planned, but not deployed.
     pub fn require_images(&self) -> Result<()> {
         let Some(build) = self.builds.first() else { return Ok(()) };

@@ -126,7 +126,7 @@ pub(crate) fn warn(input: &Input<'_>, source: &Source) {
                 "the stack's variable {name} reaches no service: write `{name}: ${{{name}}}` under `environment`"
             )));
         } else if let Some(hidden) = local.get(name).filter(|local| local.value != variable.value)
-            // A client that knows its folder's last deploy has a refusal for a new value, and needs no word of an old one.
+            // A client that knows its folder's last deploy gets a refusal for a new value, and no word of an old one.
             && (input.bundle.edited.is_none() || !hidden.is_from_file)
         {
             warnings.push(Problem::new(format!(

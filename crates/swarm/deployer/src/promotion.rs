@@ -29,8 +29,10 @@ impl Deployer {
             for id in promotion.images.split(',') {
                 is_at_hand = is_at_hand && self.find_and_name(host, author, &view, id, name).await;
             }
+            // A plan treats the image like one that is yet to be built, because it has no name in the stack.
+            let images = if name.is_some() { promotion.images } else { String::new() };
             // An image that is gone is built again.
-            promotions.extend(is_at_hand.then_some((service, promotion)));
+            promotions.extend(is_at_hand.then_some((service, Promotion { stack: promotion.stack, images })));
         }
         Ok(promotions)
     }

@@ -67,7 +67,7 @@ fn staging_keeps_its_env_file_and_production_takes_its_image() {
     shop.exits(0, &format!("{DEPLOY} -p staging; docker builder prune -af"));
     let staging = Project { shell: &shell, name: "staging" };
     assert_eq!(staging.inside("web", "echo $API_KEY"), "test-key");
-    has(&shop.exits(2, "skep deploy --dry-run"), &["gets the image that staging has built"]);
+    has(&shop.exits(0, "skep deploy --dry-run"), &["gets the image that staging has built"]);
     assert!(!shop.deploy(0).contains("built sha256"));
     assert_eq!(shop.inside("web", "cat /build; echo $API_KEY"), staging.inside("web", "cat /build") + "\nlive-key");
 
@@ -94,7 +94,7 @@ fn after_down_and_pull_a_new_image_gets_its_backup_and_its_way_back() {
     shop.inside("web", "echo converted >/data/rows");
     shop.exits(0, "skep rollback --with-data --yes");
     assert_eq!(shop.inside("web", "echo $TAG $(cat /data/rows)"), "1 today");
-    assert_eq!(shop.exits(0, "skep down >/dev/null; skep down -v --yes >/dev/null 2>&1; skep stack ls -q"), "");
+    assert_eq!(shop.exits(0, "skep down >/dev/null 2>&1; skep down -v --yes >/dev/null 2>&1; skep stack ls -q"), "");
 }
 
 #[test]
@@ -117,8 +117,9 @@ fn a_rehearsal_is_sealed_has_no_removed_token_and_gets_no_deploy_by_chance() {
     shell.sh(recover).ok();
     assert_eq!(shell.sh("DOCKER_HOST=$HOST2 skep token ls -q").ok(), "");
 
-    let call =
-        |host| format!("docker -H $HOST{host} exec shop_web.1 nc -z -w 5 $PARTNER && echo reached || echo refused");
+    let call = |host| {
+        format!("docker -H $HOST{host} exec shop_web.1 nc -w 5 $PARTNER -e true && echo reached || echo refused")
+    };
     shell.soon("get -o /dev/null -w '%{http_code}' http://$NODE2:8080", "404");
     assert_eq!([shell.sh(&call(1)).ok(), shell.sh(&call(2)).ok()], ["reached", "refused"]);
     for command in [DEPLOY, "skep down"] {

@@ -75,6 +75,25 @@ fn a_rollback_takes_the_old_image_also_where_a_stored_variable_names_the_tag() {
 }
 
 #[test]
+fn a_rollback_takes_a_key_that_waits_for_a_deploy() {
+    let mut owner = after_two_releases(WEB);
+    owner.change_variable("API_KEY", NEW, VariableChange { no_deploy: true, ..VariableChange::default() });
+    owner.roll_back(Some(1), Consent::default()).unwrap();
+    assert_eq!(state(&owner), ["app:1", NEW, "of-1"]);
+}
+
+#[test]
+fn a_key_that_was_removed_from_the_env_file_returns_only_on_request() {
+    let mut owner = after_two_releases("services: {web: {image: 'app:${TAG}', env_file: .env}}");
+    owner.save(".env", "TAG=3\n");
+    owner.deploy();
+    owner.roll_back(Some(1), Consent::default()).unwrap();
+    assert_eq!(state(&owner), ["app:1", "", "of-1"]);
+    owner.roll_back(Some(2), giving_up("API_KEY")).unwrap();
+    assert_eq!(state(&owner), ["app:2", OLD, "of-2"]);
+}
+
+#[test]
 fn a_value_that_fails_is_taken_back_by_itself() {
     let mut owner = Owner::with(&[("compose.yaml", "services: {web: {image: '${IMAGE:-app}'}}")]);
     owner.deploy();

@@ -1,4 +1,4 @@
-//! A test fixture: the commands of a stack's owner, from a folder in memory, as the client and the manager perform them.
+//! A test fixture: the commands of a stack's owner from a folder in memory, as client and manager perform them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -97,7 +97,7 @@ pub(super) struct InputFlags {
 
 #[derive(Args)]
 pub(super) struct LeaveFlag {
-    /// Give up what a refusal has named: a volume, a folder, a ./path of the project, or a variable's or key's value. No data is deleted
+    /// Give up what a refusal has named: a volume, a folder, a ./path, a variable or a key. No data is deleted
     #[arg(long, value_name = "NAME", add = complete::volumes(), help_heading = DATA)]
     give_up: Vec<String>,
     /// An earlier form of --give-up

@@ -25,8 +25,8 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Returns `None` if there is nothing to check: the next request will report the lack of a project or of a role, and
-    /// a daemon of 0.4.0 knows no projects.
+    /// Returns `None` if there is nothing to check: the next request will report the lack of a project or of a role,
+    /// and a daemon of 0.4.0 knows no projects.
     pub(super) async fn read(api: &Api, disk: &Disk, options: &Options) -> anyhow::Result<Option<Self>> {
         let Ok(location) = skep_compose::locate(disk, options) else { return Ok(None) };
         let (route, directory) = (format!("{}/project", super::path(&location.name)), location.directory.clone());

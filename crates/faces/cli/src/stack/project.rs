@@ -1,5 +1,5 @@
-//! Reads the Compose project in a folder. It also applies the variables, the env files and the Compose profiles that the
-//! swarm has stored for the project's stack.
+//! Reads the Compose project in a folder. It also applies the variables, the env files and the Compose profiles that
+//! the swarm has stored for the project's stack.
 
 use skep_api::stack::RevisionFiles;
 use skep_compose::{Files, Options};

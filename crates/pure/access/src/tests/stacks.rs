@@ -443,21 +443,21 @@ fn large_uploads_and_encrypted_networks_come_in_earlier_batches() {
 }
 
 #[test]
-fn a_rollback_brings_back_secrets_and_networks_and_runs_no_job() {
+fn a_rollback_brings_back_networks_keeps_secrets_and_runs_no_job() {
     let mut swarm = Swarm::with_shop();
-    let first = swarm.service("shop_db").spec.task.container.clone();
     let second = shop(|requested| {
         requested.secrets.insert("shop_password".into(), content_of("two"));
         requested.networks[0].name = "shop_new".into();
         requested.services.values_mut().for_each(|service| service.spec.task.networks[0].target = "shop_new".into());
     });
     swarm.roll_out(ADMIN, &deploying(second));
+    let with_new_secret = swarm.service("shop_db").spec.task.container.clone();
     swarm.ask(ADMIN, &Intent::RemoveNetwork { reference: "shop_default".into() }).unwrap();
     let warnings = swarm.admit(&caller(SHOP), &rolling_back("shop", None)).unwrap().reply.warnings;
     assert!(warnings[0].contains("shop_migrate has made to the data stay"), "{warnings:?}");
     assert_eq!(swarm.roll_out(SHOP, &rolling_back("shop", None)), ["shop_db", "shop_web"]);
     let db = &swarm.service("shop_db").spec.task;
-    assert_eq!(db.container, first);
+    assert_eq!(db.container, with_new_secret);
     assert_eq!(db.networks[0].target, swarm.view().find_network("shop_default").unwrap().id.as_str());
     assert_eq!(swarm.origins()[2], Origin::Rollback { to: 1 });
     assert!(refusal(swarm.ask(SHOP, &rolling_back("shop", Some(9)))).contains("no revision 9"));

@@ -61,14 +61,13 @@ fn a_changed_file_replaces_only_its_users_and_the_name_follows_a_rollback() {
 }
 
 #[test]
-fn a_secret_that_is_set_makes_a_revision_that_can_be_rolled_back() {
+fn a_secret_that_is_set_makes_a_revision_that_is_rolled_back_only_on_request() {
     let mut swarm = Swarm::with_shop();
     swarm.give_secret("bank", "shop_password");
     assert!(forbidden(swarm.ask(SHOP, &setting("shop_password", "two"))).contains("a service outside"));
     forbidden(swarm.ask("operator:bank", &setting("shop_password", "one")));
 
     let reply = swarm.admit(&caller(ADMIN), &setting("shop_password", "two")).unwrap().reply;
-    assert!(reply.warnings.join(" ").contains("a deploy of shop takes the value from there"), "{:?}", reply.warnings);
     assert_eq!(
         (reply.version.as_str(), reply.services),
         ("shop_password.v2", vec!["shop_db".into(), "bank_web".into()])
@@ -78,21 +77,12 @@ fn a_secret_that_is_set_makes_a_revision_that_can_be_rolled_back() {
     assert_eq!(swarm.view().revision("shop", 2).unwrap().origin, Origin::Rotation { name: "shop_password".into() });
     assert_eq!(swarm.ask(ADMIN, &setting("shop_password", "two")).unwrap().batch.changes, []);
 
-    swarm.roll_out(SHOP, &rolling_back("shop", None));
+    assert!(refusal(swarm.ask(SHOP, &rolling_back("shop", None))).contains("--give-up shop_password"));
+    let consent = crate::Consent { leave_data: vec!["shop_password".into()], ..Default::default() };
+    let rollback = crate::StackRollback { stack: "shop".into(), to: Some(1), consent, ..Default::default() };
+    swarm.roll_out(SHOP, &Intent::RollBackStack(rollback));
     swarm.roll_back(ADMIN, "bank_web").unwrap();
     assert_eq!([swarm.value_in("shop_db"), swarm.value_of("shop_password")], ["one", "one"]);
-}
-
-#[test]
-fn a_deploy_warns_if_it_undoes_a_rotation() {
-    let mut swarm = Swarm::with_shop();
-    swarm.roll_out(SHOP, &setting("shop_password", "two"));
-    let mut warns = |value: &str| {
-        let files = shop(|requested| _ = requested.secrets.insert("shop_password".into(), content_of(value)));
-        let reply = swarm.admit(&caller(SHOP), &deploying(files)).unwrap().reply;
-        reply.warnings.join(" ").contains("`skep secret set` gave shop_password")
-    };
-    assert!(warns("one") && !warns("two"));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! Some programs name their files after the host name. So a new task gets the host name of its replica's first task.
 //!
 //! A database stores its passwords in its data. This module remembers a digest of each password. If a deploy changes a
-//! password, or the data comes from elsewhere, the next tasks get a start script that sets the password in the database.
+//! password, or the data comes from elsewhere, the next tasks get a start script that sets it in the database.
 
 use std::sync::Arc;
 

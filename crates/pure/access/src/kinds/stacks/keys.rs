@@ -93,7 +93,11 @@ pub(super) fn secret_that_stays(
     let is_of_variable = uses.any(|(used, file)| used == name && name_at(&file.name).is_some())
         || requested.source.variables.values().any(|variable| variable.value.as_bytes() == data.0);
     let is_meant = requested.edited_secrets.contains(name) || deployment.consent.leave_data.iter().any(|it| it == name);
-    if in_use.data == *data || is_of_variable || is_meant || !uploads.known_keys().contains(&digest(name, &data.0)) {
+    if in_use.data == *data
+        || is_of_variable
+        || is_meant
+        || !uploads.known_keys.get_or_init(|| known(present)).contains(&digest(name, &data.0))
+    {
         return None;
     }
     uploads.remarks.push(format!(

@@ -36,7 +36,8 @@ pub(super) struct Uploads<'a> {
     pub(super) remarks: Vec<String>,
     /// The networks that `steps` create.
     new_networks: Vec<(NetworkId, NetworkSpec)>,
-    known_keys: OnceCell<BTreeSet<String>>,
+    /// Digests of the keys that the stack has run with, once a secret has needed them.
+    pub(super) known_keys: OnceCell<BTreeSet<String>>,
 }
 
 /// Asks for all the networks that the swarm lacks in one fact request.
@@ -75,11 +76,6 @@ impl<'a> Uploads<'a> {
             new_networks: Vec::new(),
             known_keys: OnceCell::new(),
         }
-    }
-
-    /// See [`super::keys::known`].
-    pub(super) fn known_keys(&self) -> &BTreeSet<String> {
-        self.known_keys.get_or_init(|| super::keys::known(self.present))
     }
 
     /// Makes other ids than a second set of uploads of the same request, so that equal ids mean equal objects.

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::commit::SourceCommit;
 use super::variables::{StackVariable, Variables};
 use crate::NetworkId;
-use crate::admin::access::Role;
 use crate::containers::secret::SecretBytes;
 use crate::data::backup::{Loader, Restoration};
 use crate::data::volume::database;
@@ -198,7 +197,7 @@ pub struct BuildRecord {
     /// Ids of the images, with commas between those of several architectures.
     pub images: String,
     /// The role of the deploy. Its client has computed `inputs`, so only the stacks of that role can rely on them.
-    pub role: Role,
+    pub role: String,
     /// True if the images were taken from another stack.
     pub is_promoted: bool,
 }
