@@ -12,7 +12,11 @@ interface StackRow extends Record<"Revision" | "Services" | "Running" | "Desired
   DeployFailure: string;
   Git: GitRow | null;
   PreviewOf: string;
+  /** The commit that runs. That of `Git` is the last one that was tried. */
+  Commit: CommitRow | null;
 }
+
+type CommitRow = Record<"Hash" | "Branch" | "Subject", string> & { HasChanges: boolean };
 
 interface GitRow extends Record<"URL" | "Branch" | "Path" | "Author" | "Commit" | "Error", string> {
   IntervalSeconds: number;
@@ -46,6 +50,8 @@ interface RevisionRow extends Record<"CreatedAt" | "EndedAt" | "Author" | "Origi
   Current: boolean;
   Changed: string[];
   HasFiles: boolean;
+  Branch: string;
+  HasChanges: boolean;
 }
 
 interface DeployProgress {

@@ -24,6 +24,7 @@ import { reviewRedeploy, reviewRollback } from "../stacks/plan.js";
 import { Previews, REMOVES_PREVIEW } from "../stacks/previews.js";
 import { Quota } from "../stacks/quota.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
+import { describeCommit, isTakenDown } from "../stacks/state.js";
 import { Summary } from "../stacks/summary.js";
 import { Variables } from "../stacks/variables.js";
 import { ServiceTable } from "./services.js";
@@ -156,7 +157,7 @@ function actions(stack, detail) {
 
 /** @param {{ stack: StackRow, view?: string }} props */
 function Stack({ stack, view }) {
-  const { Name, Health, Revision, Git, PreviewOf } = stack;
+  const { Name, Health, Revision, Git, PreviewOf, Commit } = stack;
   /** @type {{ data?: StackDetail, error?: string }} */
   const { data, error } = useGet(url`/skep/stacks/${Name}`, swarm.Index);
   const isOverview = !view || view === "overview";
@@ -186,6 +187,7 @@ function Stack({ stack, view }) {
     ${heading(Name, healthBadge(Health), mayDeploy(Name) && actions(stack, data))}
     ${PreviewOf && meta(["A preview of ", link(url`#/stacks/${PreviewOf}/previews`, PreviewOf)])}
     ${!Revision && meta(origin)}
+    ${Commit && meta(`${isTakenDown(stack) ? "Last ran" : "Runs"} ${describeCommit(Commit)}`, Commit.Subject)}
     <${Summary} stack=${stack} detail=${data} hidesReason=${isToldByRollout} isOverview=${isOverview} />
     <${Quota} stack=${Name} />
     ${tabs(url`#/stacks/${Name}`, view, views, ALIASES)}`;

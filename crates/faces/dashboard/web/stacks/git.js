@@ -7,6 +7,7 @@ import { icon } from "../parts/icons.js";
 import { words } from "./draft.js";
 import { nameField, optionFields, optionQuery } from "./options.js";
 import { confirmPlan } from "./plan.js";
+import { shortHash } from "./state.js";
 
 const OPTIONAL = { required: false, spellcheck: false, autocomplete: "off" };
 const FOLLOW = "Deploy each new commit";
@@ -61,7 +62,7 @@ export function GitForm({ stack }) {
 
 /** @type {(stack: StackRow, git: GitRow) => Content} */
 export function followedBranch(
-  { Name: stack, Health },
+  { Name: stack, Health, Commit: running },
   { URL, Branch, Path, IntervalSeconds, Author, Commit, Error: problem, WaitsForCI, Waiting, StatusError },
 ) {
   const path = url`/skep/stacks/${stack}/git`;
@@ -71,7 +72,8 @@ export function followedBranch(
     action("Stop following", URL, "The services stay as they are. The webhook stops working.", () => remove(path)),
   ];
   const rules = [`every ${IntervalSeconds} s`, WaitsForCI && "after CI", `as ${Author}`];
-  const details = [Branch || "default branch", Path, Commit.slice(0, 8), ...rules];
+  const tried = Commit && Commit !== running?.Hash && `last tried commit ${shortHash(Commit)}`;
+  const details = [Branch || "default branch", Path, tried, ...rules];
   return html`
     <div class="card row">
       ${icon("GitBranch")}<p>Follows <b>${URL}</b></p><small>${details.filter(Boolean).join(" · ")}</small>

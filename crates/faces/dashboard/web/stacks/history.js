@@ -9,6 +9,7 @@ import { button, healthBadge, loading, prose, tonedBadge, when } from "../parts/
 import { ask, reviewButton } from "../parts/dialog.js";
 import { difference } from "../parts/difference.js";
 import { reviewRollback, servicePlans } from "./plan.js";
+import { describeCommit } from "./state.js";
 
 /** More revisions would push the events below them out of sight. */
 const FIRST_REVISIONS = 4;
@@ -52,7 +53,7 @@ export function Revisions({ stack }) {
 
   /** @param {RevisionRow} revision */
   const entry = (revision) => {
-    const { Number: number, Outcome, Description, Author, Commit, Changed, Current } = revision;
+    const { Number: number, Outcome, Description, Author, Commit, Branch, HasChanges, Changed, Current } = revision;
     const object = `revision ${number}`;
     const showChanges = () =>
       ask({
@@ -69,7 +70,7 @@ export function Revisions({ stack }) {
           </div>
           ${Outcome.Tone !== "good" && Outcome.Summary && html`<p>${prose(Outcome.Summary)}</p>`}
           <small>
-            ${when(revision.CreatedAt)}${Author && ` by ${Author}`}${Commit && ` · commit ${Commit.slice(0, 8)}`}
+            ${when(revision.CreatedAt)}${Author && ` by ${Author}`}${Commit && ` · ${describeCommit({ Hash: Commit, Branch, HasChanges })}`}
             ${Changed.length > 0 && ` · changed ${Changed.join(", ")}`}
           </small>
         </div>
