@@ -74,7 +74,7 @@ interface FailureReport extends Record<"Service" | "Reason" | "Task" | "LinesErr
 interface StackPlan {
   Revision: number;
   Basis: string;
-  Data: { Changes: string[]; Notes: string[]; IsTried?: boolean };
+  Data: { Changes: string[]; Notes: string[]; Remarks?: string[]; NeedsConfirmation?: boolean; IsTried?: boolean };
   Services: ServicePlan[];
   Others: string[];
   Warnings: string[];

@@ -239,9 +239,9 @@ function Editor({ stack, source }) {
   /** @param {Json} values */
   async function review(values) {
     const [bundle, options] = [toBundle(draft), optionQuery(values)];
-    /** @param {string} basis */
-    const deploy = async (basis) => {
-      const reply = await post(`${pathOf(draft, "deploy")}&${options}${url`&basis=${basis}`}`, bundle);
+    /** @param {string} confirmed */
+    const deploy = async (confirmed) => {
+      const reply = await post(`${pathOf(draft, "deploy")}&${options}&${confirmed}`, bundle);
       discard();
       return reply;
     };

@@ -31,7 +31,7 @@ async function review(values) {
     stack,
     verb: "Deploy",
     plan: await post(`${path}/plan?${query}`, request),
-    deploy: (basis) => post(`${path}?${query}${url`&basis=${basis}`}`, request),
+    deploy: (confirmed) => post(`${path}?${query}&${confirmed}`, request),
     hasOtherEffect: request.Watch,
   });
 }

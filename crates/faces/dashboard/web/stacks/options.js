@@ -7,7 +7,6 @@ import { words } from "./draft.js";
 const TRY = "Try the release on a sealed copy first (--try)";
 const PULL = "Look up the newest image of each tag";
 const WRITERS = "After a failure, also roll back services that have written to their volumes";
-const YES = "Move a database's data to its new major version (--yes)";
 const GIVE_UP = "Volumes, paths and variables to give up (--give-up)";
 
 /**
@@ -29,7 +28,7 @@ export const optionFields = (profiles, more) => html`
         ${more}
         ${field(GIVE_UP, { required: false, placeholder: "separated by commas" })}
       </div>
-      ${[TRY, PULL, WRITERS, YES].map((label) => field(label, { type: "checkbox", required: false }))}
+      ${[TRY, PULL, WRITERS].map((label) => field(label, { type: "checkbox", required: false }))}
     </div>
   </details>`;
 
@@ -38,7 +37,6 @@ export function optionQuery(values) {
   const query = new URLSearchParams();
   if (values[TRY]) query.set("try", "1");
   if (values[PULL]) query.set("pull", "1");
-  if (values[YES]) query.set("yes", "1");
   if (values[WRITERS]) query.set("rollback-writers", "1");
   if (values["Monitor period"].trim()) query.set("monitor", values["Monitor period"].trim());
   for (const name of words(values[GIVE_UP])) {

@@ -4,8 +4,10 @@ import { get, post } from "../lib/api.js";
 import { count } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { copyable, prose, tonedBadge } from "../parts/basics.js";
-import { ask } from "../parts/dialog.js";
+import { ask, field } from "../parts/dialog.js";
 import { showRollout } from "./rollout.js";
+
+const CONFIRMED = "I have read the warnings above, and want this (--yes)";
 
 /** @type {Record<ServicePlan["Action"], Tone>} */
 const TONES = { keep: "idle", create: "busy", update: "busy", run: "busy", replace: "warning", remove: "bad" };
@@ -69,18 +71,19 @@ const showWebhook = ({ Path, Secret }) =>
   });
 
 /**
- * Shows a plan. `deploy` gets the plan's basis, so the daemon refuses it if the stack has changed meanwhile.
+ * Shows a plan. `deploy` gets a query with the plan's basis, so the daemon refuses it if the stack has changed meanwhile.
  * @param {object} request
  * @param {string} request.stack
  * @param {string} request.verb
  * @param {StackPlan} request.plan
- * @param {(basis: string) => Promise<DeployReply>} request.deploy
+ * @param {(query: string) => Promise<DeployReply>} request.deploy
  * @param {string} [request.title]
  * @param {boolean} [request.hasOtherEffect] the request is worth sending even if no service changes
  */
 export function confirmPlan({ stack, verb, plan, deploy, title = `${verb} ${stack}`, hasOtherEffect }) {
   async function run() {
-    const { Revision, Changed, End, Warnings, Webhook } = await deploy(plan.Basis);
+    const query = url`basis=${plan.Basis}` + (plan.Data.NeedsConfirmation ? "&yes=1" : "");
+    const { Revision, Changed, End, Warnings, Webhook } = await deploy(query);
     showRollout(stack, Revision);
     location.assign(url`#/stacks/${stack}`);
     if (Webhook) showWebhook(Webhook);
@@ -89,12 +92,14 @@ export function confirmPlan({ stack, verb, plan, deploy, title = `${verb} ${stac
   }
   const body = html`
     <p class="dim">${plan.Revision ? `This makes revision ${plan.Revision}.` : "Nothing would change."}</p>
+    ${plan.Data.Remarks?.map((remark) => html`<p>${prose(remark)}</p>`)}
     ${plan.Data.Changes.map((change) => html`<p class="note">${prose(change)}</p>`)}
     ${plan.Data.Notes.map((note) => html`<p class="dim">${prose(note)}</p>`)}
     ${plan.Data.IsTried && html`<p class="dim">The release is first tried on a sealed copy of the stack.</p>`}
     ${plan.Warnings.map((warning) => html`<p class="note">${prose(warning)}</p>`)}
     ${servicePlans(plan.Services)}
-    ${plan.Others.length > 0 && html`<div class="stack tight">${plan.Others.map((text) => html`<p>${text}</p>`)}</div>`}`;
+    ${plan.Others.length > 0 && html`<div class="stack tight">${plan.Others.map((text) => html`<p>${text}</p>`)}</div>`}
+    ${plan.Data.NeedsConfirmation && field(CONFIRMED, { type: "checkbox" })}`;
   ask(plan.Revision || hasOtherEffect ? { title, body, verb, run } : { title, body });
 }
 
@@ -106,7 +111,7 @@ export async function reviewRollback(stack, to) {
     verb: "Roll back",
     title: `Roll back ${stack} to revision ${to}`,
     plan: await post(`${path}/plan?to=${to}`),
-    deploy: (basis) => post(path + url`?to=${to}&basis=${basis}`),
+    deploy: (confirmed) => post(`${path}?to=${to}&${confirmed}`),
   });
 }
 
@@ -123,6 +128,6 @@ export async function reviewRedeploy(stack) {
     verb: "Redeploy",
     title: `Redeploy ${stack} with the newest images`,
     plan: await post(`${path}/plan?${query}`, {}),
-    deploy: (basis) => post(`${path}/deploy?${query}${url`&basis=${basis}`}`, {}),
+    deploy: (confirmed) => post(`${path}/deploy?${query}&${confirmed}`, {}),
   });
 }

@@ -32,7 +32,7 @@ export function Variables({ stack, isShared }) {
   async function review(change) {
     if (!data?.Revision) return post(path, change).then(() => tell("The change is stored."));
     const plan = await post(`${path}/plan`, change);
-    confirmPlan({ stack, verb: "Deploy", plan, deploy: (basis) => post(path + url`?basis=${basis}`, change) });
+    confirmPlan({ stack, verb: "Deploy", plan, deploy: (confirmed) => post(`${path}?${confirmed}`, change) });
   }
   /** @param {VariableRow} [row] */
   function edit(row) {
