@@ -98,7 +98,8 @@ interface DeployReply {
 type FileProblem = { Error: boolean; File: string; Line: number; Column: number; Message: string };
 type CheckReply = { Valid: boolean; Problems: FileProblem[]; Services: string[] };
 type RevisionFiles = { Revision: number; Files: Record<string, string>; Profiles: string[]; Hidden: string[] };
-type VariableRow = { Name: string; Value: string | null; Secret: boolean; Origin: string };
+type VariableRow = { Name: string; Value: string | null; Secret: boolean; Origin: string; Waiting: boolean };
+type VariableList = { Revision: number; TakenDown: boolean; Variables: VariableRow[] };
 type TemplateRow = { Name: string; Description: string; Files: Record<string, string> };
 
 // The types of the routes below /skep/catalogue: crates/pure/catalogue/src/bodies.rs.
