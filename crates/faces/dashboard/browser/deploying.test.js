@@ -204,6 +204,19 @@ test("the search finds a stack by keyboard alone, and the stack is removed", asy
   await soon("echo left: $(docker service ls -q -f name=blog | wc -l)", "left: 0");
 });
 
+test("a removed stack with data is taken down, and new files must not replace its passwords unasked", async () => {
+  await sees(/blog.*taken down/, "tr");
+  await follow("blog");
+  await sees("blog_posts", ".empty");
+  assert.deepEqual(await page.locator(".heading button").allInnerTexts(), ["Deploy"]);
+  await look("taken-down");
+  await open("Stacks");
+  await follow("New stack");
+  await page.locator("[name=Name]").fill("blog");
+  await sees("Replace the files and passwords of blog", "label:has(:required)");
+  await press("Discard");
+});
+
 test("a stack is deployed from git, and follows its branch until it is told not to", async () => {
   mkdirSync("repository/deploy", { recursive: true });
   writeFileSync(

@@ -3,7 +3,20 @@ import { isOperator, mayChange, remove } from "../lib/api.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { backupTarget, services, stacks, swarm } from "../lib/swarm.js";
-import { heading, healthBadge, healthCell, link, loading, meta, missing, tabs, trail, when } from "../parts/basics.js";
+import {
+  commas,
+  empty,
+  heading,
+  healthBadge,
+  healthCell,
+  link,
+  loading,
+  meta,
+  missing,
+  tabs,
+  trail,
+  when,
+} from "../parts/basics.js";
 import { chore, isStopped } from "../parts/chores.js";
 import { action, reviewButton } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
@@ -20,7 +33,7 @@ import { followedBranch, GitForm } from "../stacks/git.js";
 import { Revisions } from "../stacks/history.js";
 import { NEW, newStackLink, noStacks } from "../stacks/new.js";
 import { Picture } from "../stacks/picture.js";
-import { reviewRedeploy, reviewRollback } from "../stacks/plan.js";
+import { reviewComeback, reviewRedeploy, reviewRollback } from "../stacks/plan.js";
 import { Previews, REMOVES_PREVIEW } from "../stacks/previews.js";
 import { Quota } from "../stacks/quota.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
@@ -91,16 +104,37 @@ const creation = (view) => [
   tabs(`#/stacks/${NEW}`, view, { Files: html`<${NewFiles} />`, Git: html`<${GitForm} />` }),
 ];
 
-/** @param {string} name */
-function removal(name) {
-  const text =
-    "Removes its services, networks, secrets, configs, history and branch previews. Volumes stay, with their data.";
-  return action("Remove", name, swarm.Stacks.get(name)?.PreviewOf ? REMOVES_PREVIEW : text, async () => {
-    await remove(url`/skep/stacks/${name}`);
-    location.assign("#/stacks");
-    return `${name} is being removed.`;
-  });
+/** @param {StackRow} stack */
+function removalText({ PreviewOf, Revision }) {
+  if (PreviewOf) return REMOVES_PREVIEW;
+  if (!Revision) return "Removes its services, networks, secrets and configs. Volumes stay, with their data.";
+  return html`
+    <p>Removes its services and branch previews, and stops following its branch. Volumes and stored variables stay.</p>
+    <p>
+      While it has volumes with data, the stack stays in the list as “taken down”. It keeps its history, secrets and env
+      files, with their passwords, and a deploy starts it again. Without such volumes, all these are removed too.
+    </p>`;
 }
+
+/** @param {StackRow} stack */
+const removal = (stack) =>
+  action("Remove", stack.Name, removalText(stack), async () => {
+    await remove(url`/skep/stacks/${stack.Name}`);
+    location.assign("#/stacks");
+    return `The removal of ${stack.Name} is requested.`;
+  });
+
+/**
+ * Stands in place of the picture of a stack that is taken down.
+ * @param {StackDetail} detail
+ */
+const keptVolumes = ({ Volumes }) =>
+  empty(
+    "Layers",
+    "The stack has no services.",
+    "Deploy starts it again, with its data and its passwords. It stays listed until the data of its volumes is given up.",
+    html`<p>${commas(Volumes.map(({ Name }) => link(url`#/volumes/${Name}`, Name)))}</p>`,
+  );
 
 /** The tab that each other name in a URL opens. Links to the tabs of earlier releases have these names. */
 const ALIASES = {
@@ -136,11 +170,12 @@ function deployTab(stack, view) {
 }
 
 /**
- * A stopped stack's main button is Start, and a running stack's is Redeploy.
+ * A stopped stack's main button is Start, and a running stack's is Redeploy. One that is taken down has only Deploy.
  * @type {(stack: StackRow, detail?: StackDetail) => Content}
  */
 function actions(stack, detail) {
   const { Name, Revision, PreviewOf } = stack;
+  if (isTakenDown(stack)) return pageActions([reviewButton("Deploy", () => reviewComeback(Name), Name)], []);
   const rollbackTo = detail?.RollbackTo;
   const start = services().some((service) => service.Stack === Name && isStopped(service)) && chore("Start", Name);
   const buttons = [
@@ -152,7 +187,7 @@ function actions(stack, detail) {
     !isStopped(stack) && chore("Stop", Name),
     detail && detail.Volumes.length > 0 && backupTarget() && !PreviewOf && backupCheck(Name, detail),
   ];
-  return pageActions(buttons, [removal(Name)]);
+  return pageActions(buttons, [removal(stack)]);
 }
 
 /** @param {{ stack: StackRow, view?: string }} props */
@@ -161,18 +196,19 @@ function Stack({ stack, view }) {
   /** @type {{ data?: StackDetail, error?: string }} */
   const { data, error } = useGet(url`/skep/stacks/${Name}`, swarm.Index);
   const isOverview = !view || view === "overview";
-  const progress = isOverview && rollout(stack);
+  const progress = isOverview && !isTakenDown(stack) && rollout(stack);
   const routes = routeTraffic((service) => service.Stack === Name);
   const views = {
     Overview: [
       progress,
       Git && followedBranch(stack, Git),
-      data ? html`<${Picture} detail=${data} />` : loading(error),
+      !data && loading(error),
+      data && (isTakenDown(stack) ? keptVolumes(data) : html`<${Picture} detail=${data} />`),
     ],
     Services: html`
       <${ServiceTable} rows=${services().filter((service) => service.Stack === Name)} />
       ${routes.length > 0 && [html`<h2>Traffic by route</h2>`, trafficTable(routes)]}
-      ${mayDeploy(Name) && data && html`<${OneOffCommand} stack=${Name} detail=${data} hasFocus=${view === "command"} />`}`,
+      ${mayDeploy(Name) && data && !isTakenDown(stack) && html`<${OneOffCommand} stack=${Name} detail=${data} hasFocus=${view === "command"} />`}`,
     Logs: html`<${Logs} of=${url`stack=${Name}`} />`,
     History: html`
       ${Revision > 0 && html`<h2>Revisions</h2><${Revisions} stack=${Name} />`}

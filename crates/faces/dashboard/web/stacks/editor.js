@@ -5,7 +5,7 @@ import { compare, count } from "../lib/format.js";
 import { html, redraw, toValue, url } from "../lib/html.js";
 import { useGet, useLoad } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
-import { button, loading } from "../parts/basics.js";
+import { button, link, loading } from "../parts/basics.js";
 import { Code } from "../parts/code.js";
 import { ask, attempt, Form, field } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
@@ -13,6 +13,7 @@ import { Catalogue } from "./catalogue.js";
 import { addUploads, chosenFiles, droppedFiles, isBlank, newDraft, toBundle } from "./draft.js";
 import { nameField, optionFields, optionQuery } from "./options.js";
 import { confirmPlan } from "./plan.js";
+import { isTakenDown } from "./state.js";
 
 /**
  * @typedef {import("./draft.js").Draft} Draft
@@ -190,6 +191,22 @@ function Templates({ choose, browse }) {
     </div>`;
 }
 
+/**
+ * A template has new passwords, which the data of a stack that is taken down does not know.
+ * @param {StackRow} [existing] has the name of the new stack
+ */
+function nameClash(existing) {
+  if (!existing) return null;
+  if (!isTakenDown(existing)) return html`<p class="note">This stack exists. These files would replace it.</p>`;
+  const { Name } = existing;
+  return html`
+    <p class="note">
+      ${`The stack ${Name} is taken down, and still has its data and its passwords. These files would replace its own, and its data may not work with new passwords. To keep them, `}
+      ${link(url`#/stacks/${Name}`, `deploy ${Name} from its page`)}. To begin anew, choose another name.
+    </p>
+    ${field(`Replace the files and passwords of ${Name}`, { key: Name, type: "checkbox" })}`;
+}
+
 /** @param {{ stack: string, source?: RevisionFiles }} props `stack` is empty for a new one */
 function Editor({ stack, source }) {
   const key = `${user.Name} ${stack}`;
@@ -263,10 +280,10 @@ function Editor({ stack, source }) {
   return html`
     <${Form} key=${draft.base} verb="Review plan" run=${review} beside=${drafts.has(key) && button("Discard", discard)}>
       ${!stack && html`<div class="pair">${nameField(bound("name"))}</div>`}
-      ${!stack && swarm.Stacks.has(draft.name.trim()) && html`<p class="note">This stack exists. These files would replace it.</p>`}
+      ${!stack && nameClash(swarm.Stacks.get(draft.name.trim()))}
       ${draft.base < (source?.Revision ?? 0) && html`<p class="note">Revision ${source?.Revision} was deployed after you began to edit. Discard loads it.</p>`}
       ${!stack && isBlank(draft) && html`<${Templates} choose=${begin} browse=${() => setBrowsing(true)} />`}
-      ${!stack && draft.files.has(".env") && html`<p class="note">Keep a copy of .env. It is never shown again, and it is removed with the stack, while the volumes stay.</p>`}
+      ${!stack && draft.files.has(".env") && html`<p class="note">Keep a copy of .env. The swarm keeps it with the stack, but never shows it again.</p>`}
       <div class="card workbench" onDragOverCapture=${onDrop} onDropCapture=${onDrop}>
         ${fileList(draft, edit, problems)} ${code} ${verdict(check, check?.edits === draft.edits, show)}
       </div>

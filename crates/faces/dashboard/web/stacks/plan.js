@@ -116,18 +116,24 @@ export async function reviewRollback(stack, to) {
 }
 
 /**
- * Deploys the stack's present files with the newest image of each tag.
- * @param {string} stack
+ * Deploys the stack's present files.
+ * @type {(stack: string, words: { verb: string, title?: string }, pull: 0 | 1) => Promise<void>}
  */
-export async function reviewRedeploy(stack) {
+async function reviewPresentFiles(stack, words, pull) {
   const path = url`/skep/stacks/${stack}`;
   const base = (await get(`${path}/variables`)).Revision || (await get(`${path}/files`)).Revision;
-  const query = `base=${base}&pull=1`;
+  const query = `base=${base}&pull=${pull}`;
   confirmPlan({
     stack,
-    verb: "Redeploy",
-    title: `Redeploy ${stack} with the newest images`,
+    ...words,
     plan: await post(`${path}/plan?${query}`, {}),
     deploy: (confirmed) => post(`${path}/deploy?${query}&${confirmed}`, {}),
   });
 }
+
+/** @param {string} stack */
+export const reviewRedeploy = (stack) =>
+  reviewPresentFiles(stack, { verb: "Redeploy", title: `Redeploy ${stack} with the newest images` }, 1);
+
+/** @param {string} stack is taken down */
+export const reviewComeback = (stack) => reviewPresentFiles(stack, { verb: "Deploy" }, 0);
