@@ -82,8 +82,8 @@ function List({ kind }) {
     mayChange(blob.Stack) && [
       reviewButton("New version", () => askForValue(kind, blob), `of ${blob.Name}`),
       blob.Services.length === 0 &&
-        action("Remove", blob.Name, `The value of version ${blob.Version} is lost.`, () =>
-          remove(url`/${kind}s/${blob.ID}`),
+        action("Remove", blob.Name, "All its versions are removed, and their values are lost.", () =>
+          remove(url`/${kind}s/${blob.Name}`),
         ),
     ],
   ];
