@@ -38,17 +38,53 @@ addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefa
 
 export const NewFiles = () => html`<${Editor} stack="" />`;
 
+/** @param {string} stack */
+const draftKey = (stack) => `${user.Name} ${stack}`;
+
+/**
+ * Returns the last deploy of files if it was rolled back, and the revision whose files the stack has instead. A later
+ * change of a variable is applied to the latter.
+ * @param {RevisionRow[]} history
+ */
+function rolledBackEdit(history) {
+  const failed = history.findLast(({ Origin }) => ["files", "git", "rollback"].includes(Origin));
+  const current = history.find(({ Current, HasFiles }) => Current && HasFiles);
+  if (!current || !failed?.HasFiles || failed.Origin === "rollback" || failed.Outcome.State !== "rolled back") return;
+  // A variable that tries a failed first deploy again keeps its files.
+  const hadRelease = history.some((it) => it.Number < failed.Number && it.Outcome.State === "deployed");
+  return hadRelease ? { failed: failed.Number, current: current.Number } : undefined;
+}
+
+/** @type {(stack: string, edit: { failed: number, current: number }, shown: number, show: (revision: number) => void) => Content} */
+function otherFiles(stack, { failed, current }, shown, show) {
+  const [text, other] =
+    shown === failed
+      ? [
+          `These are the files of revision ${failed}, which was rolled back. The stack has those of revision ${current}.`,
+          current,
+        ]
+      : [`The files of revision ${failed} were rolled back, so its changes are missing here.`, failed];
+  const offer = drafts.has(draftKey(stack))
+    ? `Discard your changes to open the files of revision ${other}.`
+    : button(`Open the files of revision ${other}`, () => show(other));
+  return html`<p class="note idle row"><span>${text}</span>${offer}</p>`;
+}
+
 /** @param {{ stack: StackRow }} props */
-export function EditFiles({ stack: { Name, Git } }) {
+export function EditFiles({ stack: { Name, Git, Revision, Deploying } }) {
+  const [chosen, choose] = useState(drafts.get(draftKey(Name))?.base);
   /** @type {{ data?: RevisionRow[], error?: string }} */
-  const history = useGet(url`/skep/stacks/${Name}/history`, swarm.Stacks.get(Name)?.Revision);
+  const history = useGet(url`/skep/stacks/${Name}/history`, `${Revision} ${Deploying}`);
   const newest = history.data?.findLast((revision) => revision.HasFiles);
   if (!history.data) return loading(history.error);
+  const edit = rolledBackEdit(history.data);
+  const shown = edit && (chosen === edit.failed || chosen === edit.current) ? chosen : newest?.Number;
   return html`
     ${Git && html`<p class="note">The next commit to the branch that this stack follows replaces these files.</p>`}
+    ${edit && shown && otherFiles(Name, edit, shown, choose)}
     ${
-      newest
-        ? html`<${Stored} key=${newest.Number} stack=${Name} revision=${newest.Number} />`
+      shown
+        ? html`<${Stored} key=${shown} stack=${Name} revision=${shown} />`
         : html`
           <p class="note idle">
             The swarm does not have this stack's files. Paste or upload them: services that stay the same keep running.
@@ -209,7 +245,7 @@ function nameClash(existing) {
 
 /** @param {{ stack: string, source?: RevisionFiles }} props `stack` is empty for a new one */
 function Editor({ stack, source }) {
-  const key = `${user.Name} ${stack}`;
+  const key = draftKey(stack);
   const unchanged = useRef(newDraft(stack, source));
   const draft = drafts.get(key) ?? unchanged.current;
   const check = useCheck(draft);
