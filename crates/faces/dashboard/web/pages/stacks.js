@@ -39,7 +39,7 @@ import { Quota } from "../stacks/quota.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
 import { describeCommit, isTakenDown } from "../stacks/state.js";
 import { Summary } from "../stacks/summary.js";
-import { Variables } from "../stacks/variables.js";
+import { RetryNote, Variables } from "../stacks/variables.js";
 import { ServiceTable } from "./services.js";
 
 /** @param {PageProps} props */
@@ -198,9 +198,11 @@ function Stack({ stack, view }) {
   const isOverview = !view || view === "overview";
   const progress = isOverview && !isTakenDown(stack) && rollout(stack);
   const routes = routeTraffic((service) => service.Stack === Name);
+  const mayRetry = Boolean(stack.DeployFailure) && !stack.Deploying && !isTakenDown(stack) && mayDeploy(Name);
   const views = {
     Overview: [
       progress,
+      mayRetry && html`<${RetryNote} stack=${stack} hasLink />`,
       Git && followedBranch(stack, Git),
       !data && loading(error),
       data && (isTakenDown(stack) ? keptVolumes(data) : html`<${Picture} detail=${data} />`),
@@ -213,7 +215,10 @@ function Stack({ stack, view }) {
     History: html`
       ${Revision > 0 && html`<h2>Revisions</h2><${Revisions} stack=${Name} />`}
       <h2>Events</h2><${Timeline} subject=${Name} />`,
-    Variables: mayDeploy(Name) && html`<${Variables} stack=${Name} />`,
+    Variables: mayDeploy(Name) && [
+      mayRetry && html`<${RetryNote} stack=${stack} />`,
+      html`<${Variables} stack=${Name} />`,
+    ],
     Deploy: deployTab(stack, view),
   };
   const origin = isNamespace(Name) ? "A Kubernetes namespace: change it with kubectl" : "Made by docker stack deploy";

@@ -3,7 +3,7 @@ import { post } from "../lib/api.js";
 import { html, redraw, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
-import { button, tonedBadge } from "../parts/basics.js";
+import { button, link, tonedBadge } from "../parts/basics.js";
 import { ask, field, reviewButton, tell } from "../parts/dialog.js";
 import { table } from "../parts/table.js";
 import { confirmPlan } from "./plan.js";
@@ -25,6 +25,18 @@ const COLUMNS = [
   ],
   ["From", (row) => row.Origin || "the stack"],
 ];
+
+/**
+ * Says that a variable mends a first deploy that has failed.
+ * @param {{ stack: StackRow, hasLink?: boolean }} props
+ */
+export function RetryNote({ stack: { Name, Revision }, hasLink }) {
+  /** @type {RevisionRow[] | undefined} */
+  const history = useGet(url`/skep/stacks/${Name}/history`, Revision).data;
+  if (!history?.at(-1)?.HasFiles || history.some((revision) => revision.Current)) return null;
+  const setIt = hasLink ? link(url`#/stacks/${Name}/variables`, "set it") : "set it";
+  return html`<p class="note idle">No deploy has succeeded yet. If a variable is missing, ${setIt}: that tries the deploy again.</p>`;
+}
 
 /** @param {{ stack: string, isShared?: boolean }} props */
 export function Variables({ stack, isShared }) {
