@@ -63,6 +63,9 @@ test("a variable is changed and rolled back", async () => {
   await isDeployed(2);
   await siteSays("first Guild [ada]");
   await pressInMenu("Roll back club");
+  await sees("has changed only TITLE", "dialog");
+  await page.getByLabel("Keys and variables that return").fill("TITLE");
+  await confirm({}, "These return to their old values: TITLE");
   await confirm();
   await isDeployed(3);
   await siteSays("first Club [ada]");

@@ -33,9 +33,10 @@ import { followedBranch, GitForm } from "../stacks/git.js";
 import { Revisions } from "../stacks/history.js";
 import { NEW, newStackLink, noStacks } from "../stacks/new.js";
 import { Picture } from "../stacks/picture.js";
-import { reviewComeback, reviewRedeploy, reviewRollback } from "../stacks/plan.js";
+import { reviewComeback, reviewRedeploy } from "../stacks/plan.js";
 import { Previews, REMOVES_PREVIEW } from "../stacks/previews.js";
 import { Quota } from "../stacks/quota.js";
+import { chooseRollback, reviewRollback } from "../stacks/rollback.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
 import { describeCommit, isTakenDown } from "../stacks/state.js";
 import { Summary } from "../stacks/summary.js";
@@ -177,12 +178,13 @@ function actions(stack, detail) {
   const { Name, Revision, PreviewOf } = stack;
   if (isTakenDown(stack)) return pageActions([reviewButton("Deploy", () => reviewComeback(Name), Name)], []);
   const rollbackTo = detail?.RollbackTo;
+  const rollBack = () => (rollbackTo ? reviewRollback(Name, rollbackTo) : chooseRollback(Name));
   const start = services().some((service) => service.Stack === Name && isStopped(service)) && chore("Start", Name);
   const buttons = [
     isStopped(stack) && start,
     Revision > 0 && reviewButton("Redeploy", () => reviewRedeploy(Name), Name),
     !isStopped(stack) && chore("Restart", Name),
-    rollbackTo ? reviewButton("Roll back", () => reviewRollback(Name, rollbackTo), Name) : null,
+    detail && (rollbackTo || Revision > 1) && reviewButton("Roll back", rollBack, Name),
     !isStopped(stack) && start,
     !isStopped(stack) && chore("Stop", Name),
     detail && detail.Volumes.length > 0 && backupTarget() && !PreviewOf && backupCheck(Name, detail),

@@ -8,7 +8,8 @@ import { swarm } from "../lib/swarm.js";
 import { button, healthBadge, loading, prose, tonedBadge, when } from "../parts/basics.js";
 import { ask, reviewButton } from "../parts/dialog.js";
 import { difference } from "../parts/difference.js";
-import { reviewRollback, servicePlans } from "./plan.js";
+import { servicePlans } from "./plan.js";
+import { reviewRollback } from "./rollback.js";
 import { describeCommit } from "./state.js";
 
 /** More revisions would push the events below them out of sight. */

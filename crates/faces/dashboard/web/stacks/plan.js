@@ -78,9 +78,10 @@ const showWebhook = ({ Path, Secret }) =>
  * @param {StackPlan} request.plan
  * @param {(query: string) => Promise<DeployReply>} request.deploy
  * @param {string} [request.title]
+ * @param {Content} [request.more] stands below the plan
  * @param {boolean} [request.hasOtherEffect] the request is worth sending even if no service changes
  */
-export function confirmPlan({ stack, verb, plan, deploy, title = `${verb} ${stack}`, hasOtherEffect }) {
+export function confirmPlan({ stack, verb, plan, deploy, title = `${verb} ${stack}`, more, hasOtherEffect }) {
   async function run() {
     const query = url`basis=${plan.Basis}` + (plan.Data.NeedsConfirmation ? "&yes=1" : "");
     const { Revision, Changed, End, Warnings, Webhook } = await deploy(query);
@@ -99,20 +100,9 @@ export function confirmPlan({ stack, verb, plan, deploy, title = `${verb} ${stac
     ${plan.Warnings.map((warning) => html`<p class="note">${prose(warning)}</p>`)}
     ${servicePlans(plan.Services)}
     ${plan.Others.length > 0 && html`<div class="stack tight">${plan.Others.map((text) => html`<p>${text}</p>`)}</div>`}
+    ${more}
     ${plan.Data.NeedsConfirmation && field(CONFIRMED, { type: "checkbox" })}`;
   ask(plan.Revision || hasOtherEffect ? { title, body, verb, run } : { title, body });
-}
-
-/** @type {(stack: string, to: number) => Promise<void>} */
-export async function reviewRollback(stack, to) {
-  const path = url`/skep/stacks/${stack}/rollback`;
-  confirmPlan({
-    stack,
-    verb: "Roll back",
-    title: `Roll back ${stack} to revision ${to}`,
-    plan: await post(`${path}/plan?to=${to}`),
-    deploy: (confirmed) => post(`${path}?to=${to}&${confirmed}`),
-  });
 }
 
 /**
