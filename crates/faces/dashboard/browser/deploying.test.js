@@ -235,7 +235,7 @@ test("a stack is deployed from git, and follows its branch until it is told not 
   await confirm({}, "/skep/stacks/wiki/webhook");
   await press("Close");
   await sees("deployed", ".rollout h2 + .badge");
-  await sees(`Runs commit ${sh("git -C repository rev-parse HEAD").slice(0, 8)} of live`, ".meta");
+  await sees(`Runs commit ${sh("git -C repository rev-parse HEAD").slice(0, 7)} on live`, ".meta");
   await look("following");
   await press(`Stop following ${folder}`);
   await confirm();

@@ -230,7 +230,7 @@ function Stack({ stack, view }) {
     ${heading(Name, healthBadge(Health), mayDeploy(Name) && actions(stack, data))}
     ${PreviewOf && meta(["A preview of ", link(url`#/stacks/${PreviewOf}/previews`, PreviewOf)])}
     ${!Revision && meta(origin)}
-    ${Commit && meta(`${isTakenDown(stack) ? "Last ran" : "Runs"} ${describeCommit(Commit)}`, Commit.Subject)}
+    ${Commit && meta(`Runs ${describeCommit(Commit)}`, Commit.Subject && `“${Commit.Subject}”`)}
     <${Summary} stack=${stack} detail=${data} hidesReason=${isToldByRollout} isOverview=${isOverview} />
     <${Quota} stack=${Name} />
     ${tabs(url`#/stacks/${Name}`, view, views, ALIASES)}`;

@@ -7,8 +7,8 @@
 export const isTakenDown = (stack) => stack?.Health.State === "taken down";
 
 /** @param {string} hash */
-export const shortHash = (hash) => hash.slice(0, 8);
+export const shortHash = (hash) => hash.slice(0, 7);
 
 /** @param {Omit<CommitRow, "Subject">} commit */
 export const describeCommit = ({ Hash, Branch, HasChanges }) =>
-  `commit ${shortHash(Hash)}${Branch ? ` of ${Branch}` : ""}${HasChanges ? ", with uncommitted changes" : ""}`;
+  `commit ${shortHash(Hash)}${Branch ? ` on ${Branch}` : ""}${HasChanges ? ", with uncommitted changes" : ""}`;
