@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use skep_compose::{Node, Problem, Project, limits, path};
+use skep_compose::{Node, Problem, Project, limits};
 use skep_model::deploys::stack::request::ServiceRequest;
 use skep_model::{Labels, STACK_LABEL};
 

@@ -157,7 +157,10 @@ fn a_plan_begins_with_what_starts_empty_or_moves() {
     has(&project.deploy(1), &["the new, empty volume shop_one", "--give-up shop_db_data.1"]);
     has(&project.exits(0, &format!("{DEPLOY} --leave-data shop_db_data.1")), &["stays in the volume shop_db_data.1"]);
     project.inside("db", "touch /data/newer");
-    has(&project.exits(2, "skep stack plan -p store"), &["start empty: store_one", "stays in the volume shop_one"]);
+    assert!(!project.exits(2, "skep stack plan -p staging").contains("shop_one"));
+    let moved = project
+        .exits(2, "mkdir ../store; (cat compose.yaml; echo) >../store/compose.yaml; cd ../store; skep stack plan");
+    has(&moved, &["start empty: store_one", "stays in the volume shop_one"]);
 
     for (volume, node) in [("shop_one", "node1"), ("shop_two", "node2")] {
         project.exits(0, &format!("skep volume ls | grep '{volume} *{node}' || skep volume move {volume} {node}"));

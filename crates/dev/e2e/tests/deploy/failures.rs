@@ -93,7 +93,8 @@ fn a_secret_replaces_only_its_users(chain: &Project<'_>) {
     assert_eq!(password(), "second-password");
     shown += &chain.exits(0, "skep secret set chain_password - <password");
     assert_eq!(password(), "third-password");
-    shown += &chain.exits(0, "skep rollback chain");
+    let question = chain.exits(1, "skep rollback chain");
+    shown += &chain.exits(0, question.rsplit(": ").next().expect("the command for the old value"));
     assert_eq!(password(), "second-password");
     assert_eq!(tasks()[1..], before[1..]);
 

@@ -99,7 +99,7 @@ fn a_push_deploys_a_broken_commit_is_tried_once_and_a_rollback_holds() {
 
     project.edit("compose.yaml", "no such table; exit 7", "version 3; exec sleep 1d");
     has(&tried(&project, &commit(&project, "Mended")), &[r#""Revision":5"#]);
-    has(&project.exits(0, "skep stack history shop"), &["Second", "Broken", "Mended"]);
+    has(&project.exits(0, "skep stack history shop"), &["No change", "Broken", "Mended"]);
     let events = project.sh(&api("/events?since=0&until=0s&sentences=1")).ok();
     has(&events, &["Stack shop runs revision 2.", "Stack shop has rolled revision 3 back: shop_web failed"]);
 }

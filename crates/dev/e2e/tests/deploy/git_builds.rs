@@ -49,7 +49,10 @@ fn a_commit_to_other_files_neither_starts_a_stopped_stack_nor_undoes_a_rollback(
     has(&commit_to_blog("first"), &[r#""Revision":1"#]);
     assert_eq!(shell.sh("docker ps -q").ok(), "");
 
-    tried(&project, &release(&project, "echo 2 >/version"));
+    let held = release(&project, "echo 2 >/version");
+    shell.soon(&api("/skep/stacks"), "the commit waits, because these services are stopped: web");
+    shell.sh("skep start -d -p shop").ok();
+    tried(&project, &held);
     has(&project.sh(&api("/skep/stacks/shop/progress?revision=2")).ok(), &[r#""ExitCode":0"#]);
     shell.sh("skep rollback shop").ok();
     has(&commit_to_blog("second"), &[r#""Revision":3"#, "A user has rolled it back"]);

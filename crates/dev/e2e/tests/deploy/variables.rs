@@ -45,10 +45,9 @@ fn a_variable_changes_as_a_revision_and_outlives_deploys_and_the_stack() {
     shop.exits(0, "cd /; skep env set -p shop LEVEL=debug NEW=yes");
     assert_eq!(expanded(&shop, "$LEVEL $NEW $COLOUR $URL $(cat /uploads/a)"), "debug yes red db://app:one@db photo");
     assert_eq!((shop.tasks("db"), shop.inside("db", "cat /data/log /data/seed")), (database, "ran\nran".to_owned()));
-    has(
-        &shop.exits(0, &format!("cat compose.yaml | {DEPLOY} -f /dev/stdin --project-directory .")),
-        &["LEVEL wins over the value in .env"],
-    );
+    let from_new_machine =
+        format!("cat compose.yaml | DOCKER_CONFIG=$PWD/../new {DEPLOY} -f /dev/stdin --project-directory .");
+    has(&shop.exits(0, &from_new_machine), &["LEVEL wins over the value in .env"]);
     has(
         &shop.exits(0, "skep env ls --format '{{.Name}} {{.Value}} {{.From}}'"),
         &["LEVEL debug the stack", "COLOUR red .env"],
@@ -56,7 +55,11 @@ fn a_variable_changes_as_a_revision_and_outlives_deploys_and_the_stack() {
 
     has(&shop.exits(0, "skep env unset LEVEL"), &["from .env again"]);
     assert_eq!(expanded(&shop, "$LEVEL"), "info");
-    has(&shop.exits(0, "skep rollback"), &["variable LEVEL is set"]);
+    let question = shop.exits(1, "skep rollback");
+    has(
+        &shop.exits(0, question.rsplit(": ").next().expect("the command for the old value")),
+        &["variable LEVEL is set"],
+    );
     has(&shop.exits(1, "skep env unset PASSWORD"), &["required variable PASSWORD"]);
     has(&shop.exits(1, "echo 'HASH=$2y$10$abc' | skep env set --from -"), &["single quotes"]);
     has(&shop.exits(1, "printf 'A=1\\nB=$A' | skep env set --from -"), &["B is made from a variable"]);
@@ -86,8 +89,8 @@ services:
     shop.exits(0, &format!("{DEPLOY} web; skep stop web; skep env set LEVEL=debug"));
     has(&shop.exits(0, "skep ps; skep start"), &["web: stopped"]);
     assert_eq!(expanded(&shop, "$LEVEL"), "debug");
-    has(&shop.exits(1, "skep env set PACE=fast"), &["more than the variables would change in worker"]);
-    assert_eq!(shop.inside("worker", "echo $RELEASE"), "1");
+    shop.exits(0, "skep env set PACE=fast");
+    assert_eq!(shop.inside("worker", "echo $RELEASE $LEVEL"), "1 fast");
 }
 
 #[test]
@@ -148,7 +151,8 @@ fn no_value_is_lost_to_a_missing_file_a_namesake_or_a_waiting_change() {
     has(&shop.exits(1, &format!("rm .env; {DEPLOY}")), &["A (from .env)"]);
     shop.exits(0, &format!("skep env set A=2; echo A=2 >.env; {DEPLOY}; skep env unset A"));
     assert_eq!(expanded(&shop, "$A"), "2");
-    has(&shop.exits(1, "skep env set --no-deploy B=2; skep env set B=3"), &["still waits for a deploy"]);
+    shop.exits(0, "skep env set --no-deploy B=2; skep env set B=3");
+    assert_eq!(expanded(&shop, "$B"), "3");
     shop.edit("compose.yaml", "environment: [A, B]", "env_file: web.env");
     has(&shop.exits(1, &format!("echo A=3 >web.env; {DEPLOY}; skep env set A=4")), &["different values for A"]);
 }

@@ -34,7 +34,7 @@ fn state(owner: &Owner) -> [String; 3] {
 
 fn rotate_secret(owner: &mut Owner) {
     let (name, data) = (format!("{STACK}_key"), SecretBytes(NEW.into()));
-    owner.write(&Intent::SetBlob { kind: BlobKind::Secret, name, data, author: "root".to_owned() }).unwrap();
+    owner.write(&Intent::SetBlob { kind: BlobKind::Secret, name, data, author: "root".to_owned() }).expect("it is set");
 }
 
 #[test]

@@ -95,15 +95,16 @@ impl Owner {
     #[track_caller]
     pub(crate) fn change_variable(&mut self, name: &str, value: &str, flags: VariableChange) {
         let change = VariableChange { set: [(name.to_owned(), value.to_owned())].into(), ..flags };
-        let intent = match skep_prepare::change_variables(self.swarm.view(), STACK, &change, "root").unwrap() {
-            Some(prepared) => Intent::Deploy(Box::new(prepared.deployment)),
-            None => Intent::StoreVariables {
-                stack: STACK.to_owned(),
-                change: Box::new(change),
-                author: "root".to_owned(),
-                basis: String::new(),
-            },
-        };
+        let intent =
+            match skep_prepare::change_variables(self.swarm.view(), STACK, &change, "root").expect("it is valid") {
+                Some(prepared) => Intent::Deploy(Box::new(prepared.deployment)),
+                None => Intent::StoreVariables {
+                    stack: STACK.to_owned(),
+                    change: Box::new(change),
+                    author: "root".to_owned(),
+                    basis: String::new(),
+                },
+            };
         self.write(&intent).expect("the variable is set");
     }
 

@@ -70,8 +70,10 @@ pub(super) async fn run(api: &Api, stack: &str, flags: DownFlags) -> anyhow::Res
             }
             stopped => stopped?,
         }
+        removal::remove(api, &stacks, false).await?;
+    } else if volumes.is_empty() {
+        warn(&[format!("{stack} is taken down already")]);
     }
-    removal::remove(api, &stacks, false).await?;
     for volume in &volumes {
         consent::explain(&[format!(
             "{volume}: {}",

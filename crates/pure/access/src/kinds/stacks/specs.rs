@@ -24,7 +24,9 @@ pub(super) fn admit(
 ) -> Result<()> {
     let spec = &mut entry.spec;
     let live = present.live_spec(&spec.name);
-    let scaled = base.filter(|base| base.declared_replicas == entry.declared_replicas);
+    // As under Compose, `down` ends a scaling.
+    let scaled = base
+        .filter(|base| base.declared_replicas == entry.declared_replicas && !present.view.is_taken_down(present.name));
     if let (Mode::Replicated { replicas: count }, Some(kept)) =
         (&mut spec.mode, scaled.and_then(|base| replicas(&base.spec)))
     {

@@ -63,8 +63,9 @@ pub(crate) fn enforce(request: &Request<'_>, intent: &Intent, mut admitted: Admi
         }
     }
     findings.verdict()?;
+    let project = if let Intent::Deploy(deployment) = intent { deployment.requested.project.as_ref() } else { None };
     for revision in &comparison.revisions {
-        new_volumes::name(&comparison, revision, &admitted.reply.data, &mut findings);
+        new_volumes::name(&comparison, revision, project, &admitted.reply.data, &mut findings);
     }
     let effects = findings.into_effects(!admitted.reply.is_partial);
     let policies = inherited.into_iter().map(|(volume, policy)| request.view.protect(&volume, policy));

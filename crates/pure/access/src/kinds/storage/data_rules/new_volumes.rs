@@ -25,7 +25,13 @@ fn volumes_of(content: &Content) -> BTreeSet<String> {
 
 /// Names the volumes that start empty if there is data that may be meant: a volume of this stack that is no longer
 /// mounted, one that differs only in the stack's name, or one on the client's machine.
-pub(super) fn name(swarm: &Comparison<'_>, revision: &Revision, plan: &DataPlan, findings: &mut Findings<'_>) {
+pub(super) fn name(
+    swarm: &Comparison<'_>,
+    revision: &Revision,
+    project: Option<&StackProject>,
+    plan: &DataPlan,
+    findings: &mut Findings<'_>,
+) {
     let (view, stack, content) = (swarm.view, revision.stack.as_str(), &revision.content);
     let mounted = volumes_of(content);
     let new = Vec::from_iter(
@@ -45,9 +51,9 @@ pub(super) fn name(swarm: &Comparison<'_>, revision: &Revision, plan: &DataPlan,
     let is_namesake = |old: &str, new: &str| {
         let other = new.strip_prefix(stack).filter(|key| key.starts_with('_')).and_then(|key| old.strip_suffix(key));
         // No stack's name has a dot, but the volumes for its folders do.
-        other.is_some_and(|other| !other.contains('.') && may_be_same_project(view, other, stack, content))
+        other.is_some_and(|other| !other.contains('.') && may_be_same_project(view, other, stack, content, project))
     };
-    let of_twins = if is_new_stack { volumes_of_twins(view, stack, content, &new) } else { BTreeSet::new() };
+    let of_twins = if is_new_stack { volumes_of_twins(view, stack, content, project, &new) } else { BTreeSet::new() };
     let (mut left, mut namesakes) = (BTreeSet::new(), BTreeSet::new());
     for (name, found) in view.all::<HostVolumes>().flat_map(|report| &report.spec.volumes) {
         let is_marker = view.get::<Volume>(name).is_some_and(|old| old.spec.labels.contains_key(FOLDER_LABEL));
@@ -103,12 +109,18 @@ fn has_copy_set_aside(view: &View, volume: &str) -> bool {
 
 /// The volumes that the same services of another stack have where this one has `new` ones. A Compose file that moves
 /// to another folder gives its stack and its paths other names.
-fn volumes_of_twins(view: &View, stack: &str, content: &Content, new: &[&String]) -> BTreeSet<String> {
+fn volumes_of_twins(
+    view: &View,
+    stack: &str,
+    content: &Content,
+    project: Option<&StackProject>,
+    new: &[&String],
+) -> BTreeSet<String> {
     let mut volumes = BTreeSet::new();
     for service in view.services() {
         let Some(other) = service.spec.labels.get(STACK_LABEL) else { continue };
         let twin = service.spec.name.strip_prefix(other).and_then(|key| content.services.get(&format!("{stack}{key}")));
-        let Some(twin) = twin.filter(|_| may_be_same_project(view, other, stack, content)) else { continue };
+        let Some(twin) = twin.filter(|_| may_be_same_project(view, other, stack, content, project)) else { continue };
         for mount in twin.spec.task.mounts().filter(|mount| volume_name(mount).is_some_and(|name| new.contains(&&name)))
         {
             volumes.extend(service.spec.task.mounts().filter(|old| old.target == mount.target).filter_map(volume_name));
@@ -158,9 +170,16 @@ impl Start {
 
 /// Whether another stack is gone, or has the services that the new one has, with the same programs.
 ///
-/// A stack that knows its project needs no guess: the client refuses a deploy from its renamed folder.
-fn may_be_same_project(view: &View, other: &str, stack: &str, content: &Content) -> bool {
-    if view.get::<StackProject>(other).is_some() && view.get::<Stack>(other).is_some() {
+/// A second stack of a known project is meant, as for staging: the client refuses one whose name it has only guessed.
+fn may_be_same_project(
+    view: &View,
+    other: &str,
+    stack: &str,
+    content: &Content,
+    project: Option<&StackProject>,
+) -> bool {
+    let known = view.get::<StackProject>(other).filter(|_| view.get::<Stack>(other).is_some());
+    if project.zip(known).is_some_and(|(project, known)| project.is(known.spec, &|_| true)) {
         return false;
     }
     let program = |spec: &ServiceSpec| Program::new(&spec.task.container.image, &[], &[]).image;
