@@ -107,7 +107,7 @@ fn the_folder_of_a_renamed_stack_comes_back_with_its_newest_files() {
     let compose = "services: {db: {image: busybox, command: sleep 1d, init: true, volumes: ['/srv/data:/data']}}";
     for name in ["shop", "store"] {
         let project = Project::new(&swarm, name, compose);
-        project.deploy(0);
+        project.exits(0, &format!("{} -p {name}", crate::deploy::project::DEPLOY));
         project.inside("db", &format!("echo {name} >>/data/rows"));
         swarm.sh(&format!("skep backup now --stack {name}; skep stack rm {name}")).ok();
     }

@@ -66,14 +66,6 @@ impl Repository {
         Some(Self { root, identity, history })
     }
 
-    /// Whether the working tree has a Compose file in this folder.
-    pub(crate) fn has_project_at(&self, folder: &str) -> bool {
-        let entries =
-            std::fs::read_dir(system::to_native(&path::join(&self.root, folder))).into_iter().flatten().flatten();
-        let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-        names.any(|name| !name.starts_with('.') && (name.ends_with(".yaml") || name.ends_with(".yml")))
-    }
-
     /// Returns the checked-out commit. Changes count if they are below one of `sources`, and not below one of `data`.
     /// All those paths are absolute.
     pub(crate) fn commit(&self, sources: &[String], data: &[String]) -> Option<SourceCommit> {

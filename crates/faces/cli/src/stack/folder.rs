@@ -59,7 +59,7 @@ impl Folder {
             stack: &self.location.name,
             name_source: self.name_source,
             project: &self.project,
-            has_path: &|path| self.repository.as_ref().is_some_and(|repository| repository.has_project_at(path)),
+            has_path: &|folder| has_yaml_file(&path::join(self.repository.as_ref().map_or("/", |it| &it.root), folder)),
             known: &self.known,
         })
     }
@@ -121,6 +121,12 @@ impl Folder {
         };
         (names.iter().map(|name| path::join(directory, name)).collect(), names.iter().all(can_read))
     }
+}
+
+fn has_yaml_file(folder: &str) -> bool {
+    let entries = std::fs::read_dir(system::to_native(folder)).into_iter().flatten().flatten();
+    let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    names.any(|name| !name.starts_with('.') && (name.ends_with(".yaml") || name.ends_with(".yml")))
 }
 
 /// The time tells a new folder from a removed one with the same inode.

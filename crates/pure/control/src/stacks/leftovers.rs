@@ -56,7 +56,7 @@ fn is_of(stack: &str, labels: &Labels) -> bool {
 }
 
 fn keeps_history(view: &View, stack: &str) -> bool {
-    view.format() >= Format::FIFTH && view.as_preview(stack).is_none() && !view.volumes_of_stack(stack).is_empty()
+    view.format() >= Format::FIFTH && view.get::<Preview>(stack).is_none() && !view.volumes_of_stack(stack).is_empty()
 }
 
 /// Takes a stack without services down, or deletes it.

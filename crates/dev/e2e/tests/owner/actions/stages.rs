@@ -42,10 +42,14 @@ fn deploy_with(owner: &Owner, services: &Value) -> Verdict<String> {
 pub(super) fn forget_env(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     let name = &owner.project.service(kind).name;
     let deploy = deploy_with(owner, &json!({name: {"environment": {"DATABASE": "db://app:${PASSWORD}@db"}}}))?;
-    owner.world.run(&format!("echo PASSWORD=production >~/production.env; {deploy} --env-file ~/production.env"))?;
+    owner
+        .world
+        .run(&format!("echo PASSWORD=production >~/production.env; {deploy} -p shop --env-file ~/production.env"))?;
     owner.audit()?;
+    owner.world.run(&format!("{deploy}; rm ~/production.env"))?;
     let refusal = owner.risk_naming(&["PASSWORD".to_owned()], &deploy)?;
     Rule::Consent.demands(refusal.is_some(), "a deploy without its env file has emptied a password")?;
+    owner.world.run(&format!("touch .env; {}", owner.deploy_command("-p shop --env-file .env")?))?;
     owner.deploy()
 }
 

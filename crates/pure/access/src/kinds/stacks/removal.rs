@@ -63,7 +63,8 @@ pub fn changes(view: &View, name: &str) -> Vec<Change> {
 
 /// Returns the changes that delete a stack's record with its history. Its variables stay.
 pub fn forget_stack(view: &View, name: &str) -> Vec<Change> {
-    let variables = Some(view.stack_variables(name)).filter(|all| !all.is_empty() && view.as_preview(name).is_none());
+    let variables =
+        Some(view.stack_variables(name)).filter(|all| !all.is_empty() && view.get::<Preview>(name).is_none());
     let kept = variables.and_then(|variables| super::kept_variables::keep_variables(view, name, variables));
     kept.into_iter().chain(view.delete::<Stack>(name)).collect()
 }

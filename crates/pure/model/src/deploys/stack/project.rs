@@ -91,8 +91,8 @@ impl ProjectRepository {
 }
 
 impl StackProject {
-    /// Whether this project of a client is the `known` project of a stack. `has_path` tells whether the client's
-    /// repository still has a project at a path; if not, the project has moved within it.
+    /// Whether this project of a client is the `known` project of a stack. `has_path` tells whether the client still
+    /// has a project at a path, which is absolute or from its repository's root; if not, the project has moved.
     pub fn is(&self, known: &Self, has_path: &dyn Fn(&str) -> bool) -> bool {
         let pairs = || self.folders.iter().flat_map(|own| known.folders.iter().map(move |other| (own, other)));
         if pairs().any(|(own, other)| !own.id.is_empty() && own.id == other.id) {
@@ -100,7 +100,12 @@ impl StackProject {
         }
         match (&self.repository, &known.repository) {
             (Some(own), Some(other)) => own.is_clone_of(other) && (own.path == other.path || !has_path(&other.path)),
-            _ => pairs().any(|(own, other)| own.path == other.path),
+            _ => pairs().any(|(own, other)| {
+                let is_within =
+                    |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|it| it.starts_with('/'));
+                let is_nested = is_within(&own.path, &other.path) || is_within(&other.path, &own.path);
+                own.path == other.path || (is_nested && !has_path(&other.path))
+            }),
         }
     }
 
@@ -206,6 +211,8 @@ mod tests {
         let known = folder("/home/ada/shop", "7");
         assert!(folder("/home/ada/store", "7").is(&known, &|_| true), "it was renamed");
         assert!(folder("/home/ada/shop", "8").is(&known, &|_| true), "it was unpacked again");
+        let moved = folder("/home/ada/shop/deploy", "6");
+        assert!(moved.is(&known, &|_| false) && !moved.is(&known, &|_| true), "its file has moved");
         let second = folder("/home/bob/shop", "9");
         assert!(!second.is(&known, &|_| true));
         let both = second.clone().after(&known);
