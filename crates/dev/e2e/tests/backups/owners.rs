@@ -92,7 +92,7 @@ fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
         swarm.sh(&format!("{} key --dry-run", recover(place))).ok();
     }
     let earlier = format!("{} key --snapshot {state}", recover("target"));
-    swarm.says(&format!("{earlier} --dry-run"), "These tokens work again, also if they were removed since: leaver");
+    swarm.says(&format!("{earlier} --dry-run"), "These tokens work, as at the time of the backup: leaver");
     swarm.says(&format!("{earlier} --dry-run"), "the join tokens are the backup's");
     swarm.says(
         &format!("{earlier} --advertise-addr $NODE2 --production --force; docker exec db.1 cat /data/rows"),

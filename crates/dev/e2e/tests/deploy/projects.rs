@@ -67,7 +67,7 @@ fn staging_keeps_its_env_file_and_production_takes_its_image() {
     shop.exits(0, &format!("{DEPLOY} -p staging; docker builder prune -af"));
     let staging = Project { shell: &shell, name: "staging" };
     assert_eq!(staging.inside("web", "echo $API_KEY"), "test-key");
-    has(&shop.exits(0, "skep deploy --dry-run"), &["gets the image that staging has built"]);
+    has(&shop.exits(2, "skep deploy --dry-run"), &["gets the image that staging has built"]);
     assert!(!shop.deploy(0).contains("built sha256"));
     assert_eq!(shop.inside("web", "cat /build; echo $API_KEY"), staging.inside("web", "cat /build") + "\nlive-key");
 

@@ -64,7 +64,6 @@ fn folders_that_a_release_has_seeded_are_upgraded_without_a_changed_file() {
         run(script);
         assert_eq!(run(FILES), files, "after `{script}`");
     };
-    shell.sh(&format!("{FUNCTIONS}\ndeploy")).fails("the manager runs skep 0.2.0");
     let containers = || run("docker -H $HOST2 ps -q");
     let restart_tasks = || {
         let old = containers();

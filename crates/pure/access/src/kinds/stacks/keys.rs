@@ -168,6 +168,7 @@ pub(super) fn keep_in_rollback(
     present: &Present<'_>,
     variables: &RollbackKeys,
     asked: &[String],
+    target: &Content,
     content: &mut Content,
 ) -> (BTreeSet<String>, Vec<String>) {
     let (view, base) = (present.view, present.base());
@@ -186,7 +187,9 @@ pub(super) fn keep_in_rollback(
     for (service, entry) in content.services.iter_mut().filter(|(_, entry)| !is_one_off(&entry.spec)) {
         for (member, container) in entry.spec.task.containers_mut() {
             let now = base.services.get(service).and_then(|entry| entry.spec.task.container_named(member));
-            for line in &mut container.env {
+            // A line that the present variables have changed is newer than the one that runs.
+            let old = target.services.get(service).and_then(|entry| entry.spec.task.container_named(member));
+            for line in container.env.iter_mut().filter(|line| old.is_some_and(|old| old.env.contains(line))) {
                 let Some((name, password)) = password_in(line) else { continue };
                 // A URL that differs in more than its password leads to another server.
                 let is_successor =

@@ -45,7 +45,8 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
         put_variables_in(request, &present, reloaded, target, &mut uploads, &mut content)?;
     }
     let asked = &requested.consent.leave_data;
-    let (mut kept, mut given_up) = keys::keep_in_rollback(&present, &requested.keys, asked, &mut content);
+    let (mut kept, mut given_up) =
+        keys::keep_in_rollback(&present, &requested.keys, asked, &target.content, &mut content);
     kept.extend(requested.keys.kept.iter().cloned());
     given_up.extend(requested.keys.given_up.iter().map(|(name, _)| name.clone()));
 
