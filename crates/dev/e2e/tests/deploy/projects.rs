@@ -55,7 +55,7 @@ fn staging_keeps_its_env_file_and_production_takes_its_image() {
     let files = [("release", "1"), (".env", "API_KEY=live-key"), ("staging.env", "API_KEY=test-key")];
     files
         .iter()
-        .chain(&[(".gitignore", "*.env"), (".dockerignore", "*.env")])
+        .chain(&[(".gitignore", "*.env"), (".dockerignore", "*.env\n.git")])
         .for_each(|(name, text)| shop.write(name, text));
     commit(&shop, "First");
     shop.deploy(0);
