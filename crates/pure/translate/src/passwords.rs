@@ -44,7 +44,7 @@ impl Bundle {
                 self.files.insert(key, BundleFile::of_bytes(text.as_bytes()));
             }
         }
-        // One of the two deploys had the others from its shell, or with a commit.
+        // The remaining variables came from a shell or with a commit, in the old deploy or in the present one.
         let (of_shell, with_commit) = sent_variables(old);
         let secrets = Vec::from_iter(present.variables.values().filter(|variable| variable.is_secret));
         let removed =

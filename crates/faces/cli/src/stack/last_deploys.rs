@@ -41,7 +41,7 @@ impl LastDeploy {
 #[derive(Clone)]
 pub(super) struct LastDeploys {
     file: PathBuf,
-    /// One for each stack and swarm, the newest first.
+    /// The last deploy of each stack to each swarm, the newest first.
     all: Vec<LastDeploy>,
 }
 

@@ -24,7 +24,7 @@ pub(super) fn admit(
 ) -> Result<()> {
     let spec = &mut entry.spec;
     let live = present.live_spec(&spec.name);
-    // As under Compose, `down` ends a scaling.
+    // A stack that was taken down gets its file's number of replicas again, as under Compose.
     let scaled = base
         .filter(|base| base.declared_replicas == entry.declared_replicas && !present.view.is_taken_down(present.name));
     if let (Mode::Replicated { replicas: count }, Some(kept)) =
