@@ -45,6 +45,29 @@ fn address(sandbox: &Sandbox) -> Ipv6Addr {
 }
 
 #[test]
+fn a_sealed_container_has_no_way_out_over_ipv6() {
+    Host::run("sealed6", async |host| {
+        dual_stack(&host);
+        let net = host.net().await;
+        net.create_network(network("app", Some("fd00:a::/64"))).await.unwrap();
+        let mut web = request(1, "web", &["app"]);
+        web.is_sealed = true;
+        let web = net.setup_sandbox(&web).await.unwrap();
+        let db = net.setup_sandbox(&request(2, "db", &["app"])).await.unwrap();
+        let (sealed, open) = (netns(&web), netns(&db));
+        let _servers = [&sealed, &open, &host.namespace, &host.outside].map(|place| Server::tcp6(place, 80));
+
+        assert!(tcp(&host.namespace, address(&web), 80).is_some(), "a visitor");
+        assert!(tcp(&sealed, address(&db), 80).is_some(), "a neighbour");
+        for outward in ["2001:db8::2", "2001:db8::1", "fd00:a::1"].map(six) {
+            assert!(tcp(&open, outward, 80).is_some());
+            assert_eq!(tcp_glance(&sealed, outward, 80), None, "{outward}");
+        }
+        net.close().await;
+    });
+}
+
+#[test]
 fn containers_with_ipv6_reach_each_other_and_the_world() {
     Host::run("six", async |host| {
         dual_stack(&host);

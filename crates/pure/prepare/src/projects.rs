@@ -6,11 +6,11 @@ use skep_model::STACK_LABEL;
 use skep_model::admin::access::Role;
 use skep_model::data::volume::Volume;
 use skep_model::deploys::stack::Stack;
+use skep_model::deploys::stack::keys::key_in;
 use skep_model::deploys::stack::project::StackProject;
 use skep_model::deploys::stack::request::StackRequest;
 use skep_model::deploys::stack::target::KnownStack;
 use skep_model::resource::Stored;
-use skep_model::worker::mask::secret_in_variable;
 use skep_store::View;
 use skep_translate::{local_variables, named_env_files};
 
@@ -49,10 +49,7 @@ pub fn shared_keys(view: &View, role: &Role, requested: &StackRequest) -> Vec<St
         return Vec::new();
     };
     let mut own = local_variables(&requested.source);
-    own.retain(|name, local| {
-        !requested.source.variables.contains_key(name)
-            && secret_in_variable(&format!("{name}={}", local.value)).is_some()
-    });
+    own.retain(|name, local| !requested.source.variables.contains_key(name) && key_in(name, &local.value).is_some());
     let mut twins = other_projects(view, role, &requested.name);
     twins.retain(|_, other| project.is(other, &|_| true));
     let warning = |twin: &str| {

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use skep_access::{Deployment, StackRollback, rollback_target, stack_basis};
 use skep_compose::Problem;
+use skep_model::deploys::stack::keys::{key_in, key_in_line};
 use skep_model::deploys::stack::request::StackRequest;
 use skep_model::deploys::stack::variables::{Variables, differences};
 use skep_model::deploys::stack::{Revision, Source};
-use skep_model::worker::mask::secret_in_variable;
 use skep_store::View;
 use skep_translate::{Bundle, local_variables, monitor_of};
 
@@ -80,8 +80,7 @@ impl Values {
     fn choose(target: &Revision, present: &Source, asked: &[String]) -> Self {
         let containers = target.content.services.values().flat_map(|entry| entry.spec.task.containers());
         let lines = containers.flat_map(|container| &container.env);
-        let passwords =
-            Vec::from_iter(lines.filter_map(|line| Some((line.split_once('=')?.0, secret_in_variable(line)?))));
+        let passwords = Vec::from_iter(lines.filter_map(|line| key_in_line(line)));
         // A person may name the variable of `.env`, or the container's variable that is made from it.
         let is_given_up = |name: &str, old: &str| {
             let is_asked = |name: &str| asked.iter().any(|asked| asked == name);
@@ -119,7 +118,7 @@ impl Values {
         // A key that has only got another name has not been removed.
         let removed = old_local.iter().filter(|(name, old)| {
             let is_set = present_local.contains_key(*name) || present.variables.contains_key(*name);
-            let is_password = secret_in_variable(&format!("{name}={}", old.value)).is_some();
+            let is_password = key_in(name, &old.value).is_some();
             old.is_from_file
                 && is_password
                 && !is_set
@@ -134,7 +133,7 @@ impl Values {
         }
         for (name, local) in present_local {
             let old = old_value(&name);
-            let is_password = |value: &str| secret_in_variable(&format!("{name}={value}")).is_some();
+            let is_password = |value: &str| key_in(&name, value).is_some();
             let was_password = is_password(&old) || passwords.iter().any(|(_, password)| *password == old);
             // A stored variable may have moved into a file.
             let has_moved = values.kept_stored.contains(&name) && !values.stored.contains_key(&name);

@@ -23,16 +23,16 @@ impl<'a> WithEnvFiles<'a> {
         Self { files, contents: BTreeMap::new(), named: Vec::new(), given: BTreeMap::new() }
     }
 
-    /// With `are_missing`, the env files of `options` are not read, and count as empty.
-    pub fn new(files: &'a dyn Files, options: &Options, are_missing: bool) -> Result<Self, Problem> {
+    /// With `content`, the env files of `options` are not read, and have that content together.
+    pub fn new(files: &'a dyn Files, options: &Options, content: Option<&[u8]>) -> Result<Self, Problem> {
         let mut own = Self::unchanged(files);
         let here = path::clean(&options.working_directory);
         own.named = options.env_files.iter().map(|file| path::join(&here, file)).collect();
         if own.named.is_empty() {
             return Ok(own);
         }
-        if are_missing {
-            own.contents.extend(own.named.iter().map(|file| (file.clone(), Vec::new())));
+        if let Some(content) = content {
+            own.contents.extend(own.named.iter().map(|file| (file.clone(), content.to_vec())));
         }
         let compose_files =
             options.files.iter().map(|file| if file == "-" { file.clone() } else { path::join(&here, file) });

@@ -57,6 +57,7 @@ mod volumes_from;
 use std::time::Duration;
 
 use skep_compose::{Files, Problem};
+use skep_model::containers::secret::SecretBytes;
 use skep_model::deploys::stack::previews::PreviewIdentity;
 use skep_model::deploys::stack::variables::Variables;
 
@@ -92,6 +93,8 @@ pub struct Request {
     pub preview: Option<PreviewIdentity>,
     /// The env files in `options` are those of the stack's last deploy, and the caller does not have them.
     pub lacks_env_files: bool,
+    /// The content of the env file in `options`, if it came with a request and is not among the files.
+    pub env_file_content: Option<SecretBytes>,
 }
 
 /// Loads and translates a project, and records all that was read.
@@ -114,8 +117,9 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
         lacks_env_files: request.lacks_env_files,
         ..Bundle::default()
     };
+    let sent = request.env_file_content.as_ref().map(|content| content.0.as_slice());
     let files = match request.preview {
-        None => WithEnvFiles::new(files, &request.options, request.lacks_env_files)?,
+        None => WithEnvFiles::new(files, &request.options, sent.or(request.lacks_env_files.then_some(&[])))?,
         Some(_) => WithEnvFiles::unchanged(files),
     };
     let screened = Screened { files: &files, bundle: &bundle.clone() };

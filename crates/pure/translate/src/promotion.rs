@@ -161,6 +161,15 @@ impl Bundle {
         kept.map(|(service, record)| (service.clone(), record.clone())).chain(new).collect()
     }
 
+    /// Returns [`skep_model::deploys::stack::plan::DataPlan::rebuilds`].
+    pub(crate) fn rebuilds(&self) -> Vec<String> {
+        let has_changed = |(service, inputs): &(&String, &BuildInputs)| {
+            let running = self.earlier_source.as_ref().and_then(|source| source.builds.get(*service));
+            !self.images.contains_key(*service) && running.is_some_and(|running| running.inputs != inputs.digest)
+        };
+        self.build_inputs.iter().filter(has_changed).map(|(service, _)| service.clone()).collect()
+    }
+
     /// Returns a sentence for each service that gets the image of another stack.
     pub(crate) fn promotion_remarks(&self) -> Vec<String> {
         let taken = self.build_inputs.iter().filter(|(_, it)| !it.taken_from.is_empty() && it.taken_from != self.name);

@@ -106,6 +106,7 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     requested.lost_variables = variables::lost(&input, &requested.source);
     requested.empty_passwords = passwords::left_empty(&input);
     requested.remarks = bundle.promotion_remarks();
+    requested.rebuilds = bundle.rebuilds();
     edits::note(&input, &mut requested);
     if let Some(project) = &bundle.project {
         project.check().map_err(|invalid| Problem::new(invalid.0))?;

@@ -10,37 +10,35 @@ use skep_access::git::{check_git_request, roles_of_commit};
 use skep_access::{Caller, Deployment};
 use skep_builder::ClassicRequest;
 use skep_catalogue::Catalogue;
-use skep_compose::{MemoryFiles, Problem, load_variables};
+use skep_compose::Problem;
 use skep_model::containers::reference::Reference;
 use skep_model::containers::secret::SecretBytes;
 use skep_model::deploys::stack::Origin;
-use skep_model::deploys::stack::commit::beginning_of;
 use skep_model::deploys::stack::forge::COMMIT_VARIABLE;
 use skep_model::deploys::stack::git::{CommitFiles, DeployOptions, GitDeployRequest, GitSource};
-use skep_model::deploys::stack::project::{ProjectRepository, RECENT_COMMITS, StackProject, address_of};
+use skep_model::deploys::stack::project::StackProject;
 use skep_model::services::task::Placement;
 use skep_model::worker::images::BuildHost;
 use skep_model::{Labels, NodeId};
 use skep_node::{Node, NodeError, node_error};
 use skep_os::blocking;
 use skep_store::View;
-use skep_translate::{Bundle, Confinement, Request, Translation};
+use skep_translate::{Bundle, Translation};
 use tokio::sync::{OnceCell, Semaphore, watch};
 
 use crate::builds::Messages;
 use crate::catalogue::Catalogues;
-use crate::commit::{Commit, ROOT};
+use crate::commit::Commit;
 use crate::completion::{Attempt, Completion};
 use crate::git::{GitError, Head, Remote};
 use crate::http::Roles;
+use crate::project::{collect, project_of};
 use crate::{boxed, builds};
 
 /// Number of fetches at a time on one manager.
 const MAX_FETCHES: usize = 4;
 /// Number of commits whose submodules or LFS files one manager fetches at a time.
 const MAX_COMPLETIONS: usize = 4;
-/// The name that errors give to the variables of a request.
-const ENV_FILE: &str = "/--env-file";
 
 /// The parts of the daemon that depend on its options, which can be reloaded.
 pub trait Host: Send + Sync {
@@ -246,8 +244,8 @@ impl Deployer {
         let head = remote.head().await?;
         self.hurry_followed_build(stack).await;
         let _turn = self.turn(stack).await;
-        let mut loaded = self.load_commit(stack, requested, remote, &head).await?;
         let env_files = if env_files.is_empty() { known.env_files.unwrap_or_default() } else { env_files };
+        let mut loaded = self.load_commit(stack, requested, Some(env_files.clone()), remote, &head).await?;
         loaded.bundle.project = Some(StackProject { env_files, ..project_of(&loaded.commit, requested) });
         self.prepare_commit(host, author, stack, requested, loaded, purpose).await
     }
@@ -266,7 +264,7 @@ impl Deployer {
         let head = remote.head().await?;
         self.hurry_followed_build(stack).await;
         let _turn = self.turn(stack).await;
-        let Loaded { commit, translation, .. } = self.load_commit(stack, requested, remote, &head).await?;
+        let Loaded { commit, translation, .. } = self.load_commit(stack, requested, None, remote, &head).await?;
         blocking(move || {
             let images = translation.requested.services.values().flat_map(|service| service.spec.task.named_images());
             let pulled = BTreeSet::from_iter(images.filter_map(|image| Some(image.parse::<Reference>().ok()?.domain)));
@@ -325,11 +323,12 @@ impl Deployer {
         }
     }
 
-    /// Fetches a commit, and loads its files.
+    /// Fetches a commit, and loads its files. Without `env_files`, those of the stack's project stand for `.env`.
     pub(crate) async fn load_commit(
         &self,
         stack: &str,
         requested: &GitDeployRequest,
+        env_files: Option<Vec<String>>,
         remote: Remote,
         head: &Head,
     ) -> Result<Loaded, GitError> {
@@ -341,9 +340,11 @@ impl Deployer {
         let view = self.node.view()?;
         let [of_commit, _] = roles_of_commit(&view, stack, &on_own_server);
         let completion = self.completion(requested, Roles { on_own_server, of_commit });
+        let env_files =
+            env_files.or_else(|| Some(view.get::<StackProject>(stack)?.spec.env_files.clone())).unwrap_or_default();
         let (stack, requested) = (stack.to_owned(), requested.clone());
         let load = move |commit: &Commit| {
-            let result = collect(&view, commit, stack.clone(), &requested);
+            let result = collect(&view, commit, stack.clone(), &requested, &env_files);
             let has_succeeded =
                 result.as_ref().is_ok_and(|(_, translation)| builds::note_files(commit, &translation.builds));
             Attempt { result, has_succeeded }
@@ -431,40 +432,4 @@ impl Deployer {
         }
         Turn { busy: &self.busy, stack }
     }
-}
-
-/// Describes a repository as a clone of it would.
-fn project_of(commit: &Commit, requested: &GitDeployRequest) -> StackProject {
-    let folder = commit.project(&requested.address.path).map(|(folder, _)| folder).unwrap_or_default();
-    let recent = [beginning_of(&commit.hash)].into_iter().chain(commit.source.ancestors.iter().cloned());
-    let repository = ProjectRepository {
-        first_commits: BTreeSet::new(),
-        recent_commits: recent.take(RECENT_COMMITS).collect(),
-        addresses: [address_of(&requested.address.url)].into(),
-        path: skep_compose::path::inside(ROOT, &folder).unwrap_or_default().to_owned(),
-    };
-    StackProject { repository: Some(repository), ..StackProject::default() }
-}
-
-/// Loads the project at the request's path. It gets no variable of the daemon, and no file outside the commit. Blocks.
-fn collect(
-    view: &View,
-    commit: &Commit,
-    stack: String,
-    requested: &GitDeployRequest,
-) -> Result<(Bundle, Translation), Problem> {
-    let (working_directory, files) = commit.project(&requested.address.path).map_err(Problem::new)?;
-    let stack_variables = view.stack_variables(&stack);
-    let preview = view.as_preview(&stack).map(|preview| preview.identity());
-    let options = skep_compose::Options {
-        working_directory,
-        files,
-        name: Some(stack),
-        profiles: requested.profiles.clone(),
-        ..skep_compose::Options::default()
-    };
-    let variables =
-        load_variables(&MemoryFiles::new().with_file(ENV_FILE, &requested.env_file.0), &[ENV_FILE.to_owned()])?;
-    let confinement = Some(Confinement { root: ROOT.to_owned(), variables, commit: Some(commit.hash.clone()) });
-    skep_translate::collect(commit, &Request { options, confinement, stack_variables, preview, ..Request::default() })
 }

@@ -213,7 +213,7 @@ async fn look(
         }
     }
     let _turn = deployer.turn(stack).await;
-    let loaded = match deployer.load_commit(stack, &source.requested, remote, &head).await {
+    let loaded = match deployer.load_commit(stack, &source.requested, None, remote, &head).await {
         Ok(loaded) => loaded,
         Err(error @ (GitError::Refused(_) | GitError::Incomplete(_))) => {
             return Ok(refusal(head.commit, &NodeError::from(error)));
@@ -285,7 +285,7 @@ async fn newer_commit(deployer: &Deployer, stack: &str, source: &GitSource, mut 
         let Ok(author) = author(node, source) else { continue };
         let Ok(remote) = deployer.remote(&author, stack, &source.requested).await else { continue };
         let Some(head) = remote.head().await.ok().filter(|head| head.commit != seen) else { continue };
-        match deployer.load_commit(stack, &source.requested, remote, &head).await {
+        match deployer.load_commit(stack, &source.requested, None, remote, &head).await {
             Ok(newer) if newer.files.changes_only_others(files) => seen = head.commit,
             Ok(_) | Err(GitError::Refused(_)) => return,
             // The look after the build tries this commit again.

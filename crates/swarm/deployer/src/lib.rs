@@ -33,6 +33,7 @@ mod git_status;
 mod http;
 mod image_updates;
 mod lfs;
+mod project;
 mod promotion;
 mod stored_files;
 

@@ -67,7 +67,7 @@ fn staging_keeps_its_env_file_and_production_takes_its_image() {
     shop.exits(0, &format!("{DEPLOY} -p staging; docker builder prune -af"));
     let staging = Project { shell: &shell, name: "staging" };
     assert_eq!(staging.inside("web", "echo $API_KEY"), "test-key");
-    has(&shop.exits(2, "skep deploy --dry-run"), &["gets the image that staging has built"]);
+    has(&shop.exits(2, &format!("{DEPLOY} --dry-run")), &["gets the image that staging has built", "Nothing else"]);
     assert!(!shop.deploy(0).contains("built sha256"));
     assert_eq!(shop.inside("web", "cat /build; echo $API_KEY"), staging.inside("web", "cat /build") + "\nlive-key");
 
@@ -79,6 +79,22 @@ fn staging_keeps_its_env_file_and_production_takes_its_image() {
     let replicas = "docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' shop_web staging_web";
     assert_eq!(shell.sh(replicas).ok(), "1\n2");
     has(&shop.exits(1, &format!("{DEPLOY} -p staging")), &["staging.env is not here", "API_KEY"]);
+}
+
+#[test]
+fn a_committed_dot_env_reaches_no_stack_from_git_that_has_its_own_env_file() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", &compose("env_file: .env, environment: ['SITE=${SITE}', RELEASE=1]"));
+    shop.write(".env", "SITE=shop\nPAYMENT_KEY=live-key\n");
+    commit(&shop, "First");
+    shell.write("staging.env", "SITE=staging\n");
+    shop.exits(
+        0,
+        &format!("{DEPLOY} -p staging --git {}#main --env-file ../staging.env --watch --interval 1s", serve(&shop)),
+    );
+    shop.edit("compose.yaml", "RELEASE=1", "RELEASE=2");
+    commit(&shop, "Second");
+    shell.soon("docker exec staging_web.1 sh -c 'echo $RELEASE $SITE [$PAYMENT_KEY]'", "2 staging []");
 }
 
 #[test]

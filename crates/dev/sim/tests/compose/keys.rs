@@ -133,6 +133,64 @@ fn a_colleagues_old_env_file_brings_no_replaced_key_back_even_after_its_revision
 }
 
 #[test]
+fn replaced_keys_outlive_a_stack_without_volumes() {
+    let mut with_password = after_two_releases(WEB);
+    with_password.save(".env", &env_file(2, NEW));
+    with_password.deploy();
+    with_password.memory = None;
+    with_password.save(".env", &env_file(2, OLD));
+    let mut with_secret = after_two_releases(WITH_SECRET);
+    rotate_secret(&mut with_secret);
+    for (mut owner, name) in [(with_password, "API_KEY"), (with_secret, "shop_key")] {
+        owner.down();
+        assert!(owner.try_deploy(Flags::default()).unwrap_err().contains(&format!("--give-up {name}")));
+        owner.try_deploy(Flags { consent: giving_up(name), ..Flags::default() }).unwrap();
+        owner.down();
+        owner.deploy();
+    }
+}
+
+#[test]
+fn unsetting_a_variable_brings_no_replaced_key_back() {
+    for secret in [false, true] {
+        let mut owner = after_two_releases(WEB);
+        owner.change_variable("API_KEY", NEW, VariableChange { secret, ..VariableChange::default() });
+        let unset = || VariableChange { unset: vec!["API_KEY".to_owned()], ..VariableChange::default() };
+        assert!(owner.submit(unset()).unwrap_err().contains("its old value from .env"));
+        owner.save(".env", &env_file(2, NEW));
+        owner.deploy();
+        owner.submit(unset()).unwrap();
+        assert_eq!(owner.value("web", "API_KEY"), NEW);
+    }
+}
+
+#[test]
+fn a_rollback_keeps_a_key_that_only_its_looks_give_away() {
+    let hook = |token: &str| format!("https://chat.test/hooks/{token}4f9c2a7d1e8b36a0");
+    let mut owner = Owner::with(&[("compose.yaml", "services: {web: {image: 'app:${TAG}', env_file: .env}}")]);
+    for (tag, token) in [(1, "a"), (2, "b")] {
+        owner.save(".env", &format!("TAG={tag}\nALERTS={}\n", hook(token)));
+        owner.deploy();
+    }
+    owner.roll_back(None, Consent::default()).unwrap();
+    assert_eq!([owner.container("web").image.clone(), owner.value("web", "ALERTS")], ["app:1".to_owned(), hook("b")]);
+}
+
+#[test]
+fn a_removed_service_returns_with_a_replaced_password_only_on_request() {
+    let with_worker =
+        |key: &str| format!("services: {{web: {{image: app}}, worker: {{image: app, environment: [API_KEY={key}]}}}}");
+    let mut owner = Owner::with(&[]);
+    for compose in [with_worker(OLD), with_worker(NEW), "services: {web: {image: app}}".to_owned()] {
+        owner.save("compose.yaml", &compose);
+        owner.deploy();
+    }
+    assert!(owner.roll_back(Some(1), Consent::default()).unwrap_err().contains("--give-up API_KEY"));
+    owner.roll_back(Some(2), Consent::default()).unwrap();
+    assert_eq!(owner.value("worker", "API_KEY"), NEW);
+}
+
+#[test]
 fn only_an_edited_value_that_a_stored_variable_overrides_refuses_a_deploy() {
     let mut owner = after_two_releases(WEB);
     owner.set("API_KEY", NEW);
@@ -164,11 +222,12 @@ fn a_commit_starts_nothing_that_was_stopped() {
 }
 
 #[test]
-fn a_commit_deploys_no_empty_password() {
+fn neither_a_commit_nor_ci_deploys_a_new_password_empty() {
     let mut owner = after_two_releases(WEB);
     owner.save("compose.yaml", &WEB.replace("MODE: '${MODE}'", "SMTP_PASSWORD: '${SMTP}'"));
     let followed = || Flags { is_followed: true, ..Flags::default() };
     assert!(owner.try_deploy(followed()).unwrap_err().contains("not set: SMTP"));
+    assert!(owner.try_deploy(Flags::default()).unwrap_err().contains("not set: SMTP"));
     owner.set("SMTP", NEW);
     owner.try_deploy(followed()).unwrap();
     assert_eq!(owner.value("web", "SMTP_PASSWORD"), NEW);

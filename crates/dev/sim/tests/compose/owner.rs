@@ -6,6 +6,7 @@ use skep_access::{Caller, Chore, ChoreRequest, Consent, Deployment, Intent, Stac
 use skep_compose::{MemoryFiles, Options};
 use skep_model::deploys::stack::commit::SourceCommit;
 use skep_model::deploys::stack::plan::DataPlan;
+use skep_model::deploys::stack::project::StackProject;
 use skep_model::deploys::stack::variables::{VariableChange, name_at};
 use skep_model::services::task::ContainerSpec;
 use skep_translate::Request;
@@ -77,6 +78,7 @@ impl Owner {
             BTreeSet::from_iter(values.keys().filter(|name| last.get(*name) != values.get(*name)).cloned())
         };
         bundle.edited = self.memory.as_ref().filter(|_| !flags.is_followed).map(edited);
+        bundle.project = Some(StackProject::default());
         (bundle.commit, bundle.role) = (self.commit.clone(), Some(Caller::OWNER.role));
         let loaded =
             skep_prepare::load(self.swarm.view(), bundle, None, None).map_err(|problem| problem.to_string())?;
@@ -95,6 +97,10 @@ impl Owner {
     #[track_caller]
     pub(crate) fn change_variable(&mut self, name: &str, value: &str, flags: VariableChange) {
         let change = VariableChange { set: [(name.to_owned(), value.to_owned())].into(), ..flags };
+        self.submit(change).expect("the variable is set");
+    }
+
+    pub(crate) fn submit(&mut self, change: VariableChange) -> Answer {
         let intent =
             match skep_prepare::change_variables(self.swarm.view(), STACK, &change, "root").expect("it is valid") {
                 Some(prepared) => Intent::Deploy(Box::new(prepared.deployment)),
@@ -105,7 +111,7 @@ impl Owner {
                     basis: String::new(),
                 },
             };
-        self.write(&intent).expect("the variable is set");
+        self.write(&intent)
     }
 
     pub(crate) fn roll_back(&mut self, to: Option<u64>, consent: Consent) -> Answer {

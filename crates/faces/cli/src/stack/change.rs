@@ -83,7 +83,9 @@ impl Change {
         let plan = self.plan(api).await?;
         warn(&plan.warnings);
         let mut lines = words::data(&plan.data);
-        lines.push(Line::text(&format!("Nothing would change in {}.", self.stack)));
+        let has_new_images = !plan.data.rebuilds.is_empty();
+        let what = if has_new_images { "Nothing else" } else { "Nothing" };
+        lines.push(Line::text(&format!("{what} would change in {}.", self.stack)));
         if plan.revision > 0 {
             lines = words::plan(&plan);
             let advice = format!(
@@ -93,7 +95,7 @@ impl Change {
             lines.extend([Line::default(), Line::text(&advice)]);
         }
         format.report_lines(&plan, &lines)?;
-        Ok(if plan.revision > 0 { HAS_CHANGES } else { 0 })
+        Ok(if plan.revision > 0 || has_new_images { HAS_CHANGES } else { 0 })
     }
 
     /// Prints the plan, makes the change from the plan's state or from `basis`, and returns the exit code.

@@ -167,7 +167,7 @@ pub(super) async fn plan(api: &Api, flags: &PlanFlags) -> anyhow::Result<u8> {
 
 pub(super) fn config(flags: &ConfigFlags) -> anyhow::Result<()> {
     let (disk, options) = (Disk::default(), flags.project.options()?);
-    let project = skep_compose::load(&skep_translate::WithEnvFiles::new(&disk, &options, false)?, &options)?;
+    let project = skep_compose::load(&skep_translate::WithEnvFiles::new(&disk, &options, None)?, &options)?;
     warn(&Vec::from_iter(project.warnings.iter().map(ToString::to_string)));
     let text = match flags.format {
         Syntax::Yaml => project.to_yaml(),

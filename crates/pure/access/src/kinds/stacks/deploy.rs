@@ -162,6 +162,10 @@ fn assemble<'a>(
 
     let mut effects = data::check_files(request, present, deployment, &mut content)?;
     effects.remarks.extend(requested.remarks.iter().chain(&uploads.remarks).cloned());
+    effects
+        .remarks
+        .extend(requested.rebuilds.iter().map(|name| format!("{name} has new sources, and gets a new image.")));
+    effects.rebuilds.clone_from(&requested.rebuilds);
     let scaled = selection::scale(deployment, &mut content)?;
     order::choose(requested, &mut content);
     for (name, entry) in &mut content.services {

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::containers::secret::SecretBytes;
 use skep_model::deploys::automation::cron::is_one_off;
-use skep_model::deploys::stack::keys::{ReplacedKeys, digest};
+use skep_model::deploys::stack::keys::{ReplacedKeys, digest, key_in, key_in_line};
+use skep_model::deploys::stack::project::StackProject;
 use skep_model::deploys::stack::request::StackRequest;
-use skep_model::deploys::stack::variables::name_at;
+use skep_model::deploys::stack::variables::{StackVariable, name_at};
 use skep_model::deploys::stack::{Content, Stack};
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::services::service::ServiceSpec;
 use skep_model::services::task::{ContainerSpec, SecretReference};
-use skep_model::worker::mask::secret_in_variable;
 use skep_store::{Change, Format, View};
 
 use super::present::Present;
@@ -21,14 +21,9 @@ use crate::denied::{Denied, Result};
 use crate::intent::{Deployment, RollbackKeys};
 use crate::kinds::workloads::stored_blob::BlobId;
 
-/// Returns the name and the password of a line of a container's variables, if it has one.
-fn password_in(line: &str) -> Option<(&str, &str)> {
-    Some((line.split_once('=')?.0, secret_in_variable(line)?))
-}
-
 /// Returns the line with another password in place of its own.
 fn with_password(line: &str, password: &str) -> Option<String> {
-    let own = secret_in_variable(line)?;
+    let (_, own) = key_in_line(line)?;
     let start = own.as_ptr().addr() - line.as_ptr().addr();
     Some([&line[..start], password, &line[start + own.len()..]].concat())
 }
@@ -40,8 +35,22 @@ fn passwords(content: &Content) -> BTreeMap<String, &str> {
     for (service, entry) in content.services.iter().filter(|(_, entry)| !is_one_off(&entry.spec)) {
         let lines = entry.spec.task.containers().flat_map(|container| &container.env);
         all.extend(
-            lines.filter_map(|line| password_in(line)).map(|(name, value)| (format!("{service}/{name}"), value)),
+            lines.filter_map(|line| key_in_line(line)).map(|(name, value)| (format!("{service}/{name}"), value)),
         );
+    }
+    all
+}
+
+/// Returns the same with the secret variables, so that a password keeps its place when it becomes secret.
+fn all_passwords<'a>(view: &'a View, content: &'a Content) -> BTreeMap<String, &'a str> {
+    let mut all = passwords(content);
+    for (service, entry) in content.services.iter().filter(|(_, entry)| !is_one_off(&entry.spec)) {
+        let secrets = entry.spec.task.containers().flat_map(|container| &container.secrets);
+        all.extend(secrets.filter_map(|used| {
+            let (name, value) =
+                (name_at(&used.file.name)?, str::from_utf8(&view.secret(&used.secret_id)?.data.0).ok()?);
+            Some((format!("{service}/{name}"), key_in(name, value).unwrap_or(value)))
+        }));
     }
     all
 }
@@ -51,32 +60,41 @@ fn keys<'a>(view: &'a View, content: &'a Content) -> BTreeMap<String, &'a [u8]> 
     let mut specs = Vec::from_iter(content.services.values().map(|entry| &entry.spec));
     specs.sort_by_key(|spec| !is_one_off(spec));
     let used = specs.into_iter().flat_map(|spec| spec.task.containers()).flat_map(|container| &container.secrets);
-    let secrets =
-        used.filter_map(|used| Some((used.secret_name.clone(), view.secret(&used.secret_id)?.data.0.as_slice())));
-    secrets.chain(passwords(content).into_iter().map(|(place, password)| (place, password.as_bytes()))).collect()
+    let secrets = used
+        .filter(|used| name_at(&used.file.name).is_none())
+        .filter_map(|used| Some((used.secret_name.clone(), view.secret(&used.secret_id)?.data.0.as_slice())));
+    let passwords = all_passwords(view, content).into_iter().map(|(place, password)| (place, password.as_bytes()));
+    secrets.chain(passwords).collect()
 }
 
-/// Returns the digests of all keys that the stack is known to have run with.
-pub(super) fn known(present: &Present<'_>) -> BTreeSet<String> {
+/// Returns the keys that the stack has run with, that another key has followed at their place, and that have not
+/// returned since.
+fn replaced(present: &Present<'_>) -> ReplacedKeys {
     let view = present.view;
-    let stored = view.get::<ReplacedKeys>(present.name).into_iter().flat_map(|stored| stored.spec.digests.clone());
-    let good = view.good_revisions(present.name).into_iter().flat_map(|revision| keys(view, &revision.content));
-    good.map(|(place, value)| digest(&place, value)).chain(stored).collect()
-}
-
-/// Records the keys that differ between the kept revisions, so that they are known when those revisions are gone.
-pub(super) fn remember(present: &Present<'_>) -> Option<Change> {
-    let view = present.view;
-    let newest = keys(view, &present.good.filter(|_| view.format() >= Format::FIFTH)?.content);
-    let stored = view.get::<ReplacedKeys>(present.name).map(|stored| stored.spec.clone()).unwrap_or_default();
-    let mut record = stored.clone();
-    for revision in view.good_revisions(present.name) {
-        let mut replaced = keys(view, &revision.content);
-        replaced.retain(|place, value| newest.get(place).is_some_and(|newer| newer != value));
-        record.add(replaced.iter().map(|(place, value)| digest(place, value)));
+    let mut record = view.get::<ReplacedKeys>(present.name).map(|stored| stored.spec.clone()).unwrap_or_default();
+    let base = present.base();
+    let contents = view.good_revisions(present.name).into_iter().map(|revision| &revision.content);
+    // A deploy under way may still fail, and has then replaced nothing.
+    let by_hand = present.is_edited().then_some(&*base);
+    let mut newest = BTreeMap::new();
+    for (place, value) in contents.chain(by_hand).flat_map(|content| keys(view, content)) {
+        let new = digest(&place, value);
+        record.add(newest.insert(place, new.clone()).filter(|old| *old != new));
     }
-    let owner = Owner::Resource(ResourceKey::of::<Stack>(present.name));
-    (record != stored).then(|| view.put(Resource::new(present.name, record).owned_by(Some(owner))))
+    let newest = BTreeSet::from_iter(newest.into_values());
+    record.digests.retain(|digest| !newest.contains(digest));
+    record
+}
+
+/// Stores the replaced keys, so that they are known when the revisions or the stack are gone.
+pub(super) fn remember(present: &Present<'_>) -> Option<Change> {
+    let (view, name) = (present.view, present.name);
+    let has_project = view.get::<StackProject>(name).is_some();
+    let owner = if has_project { ResourceKey::of::<StackProject>(name) } else { ResourceKey::of::<Stack>(name) };
+    let record = replaced(present);
+    let is_needed = !record.digests.is_empty() || view.get::<ReplacedKeys>(name).is_some();
+    (is_needed && view.format() >= Format::FIFTH)
+        .then(|| view.put(Resource::new(name, record).owned_by(Some(Owner::Resource(owner)))))
 }
 
 /// Returns the version in use of a secret, if the project only has a value that a person has replaced since.
@@ -86,18 +104,10 @@ pub(super) fn secret_that_stays(
     requested: &StackRequest,
     name: &str,
 ) -> Option<BlobId> {
-    let (present, data) = (uploads.present, &requested.secrets[name].data);
+    let present = uploads.present;
     let in_use = *present.view.secret_versions(name).first()?;
-    let mut uses = requested.services.values().flat_map(|service| &service.secrets);
-    // A stored variable has only one value, which a person has set.
-    let is_of_variable = uses.any(|(used, file)| used == name && name_at(&file.name).is_some())
-        || requested.source.variables.values().any(|variable| variable.value.as_bytes() == data.0);
-    let is_meant = requested.edited_secrets.contains(name) || deployment.consent.leave_data.iter().any(|it| it == name);
-    if in_use.data == *data
-        || is_of_variable
-        || is_meant
-        || !uploads.known_keys.get_or_init(|| known(present)).contains(&digest(name, &data.0))
-    {
+    let is_old = || uploads.replaced_keys.get_or_init(|| replaced(present)).has(name, &requested.secrets[name].data.0);
+    if in_use.data == requested.secrets[name].data || is_chosen(deployment, requested, name) || !is_old() {
         return None;
     }
     uploads.remarks.push(format!(
@@ -106,22 +116,49 @@ pub(super) fn secret_that_stays(
     Some(BlobId::Secret(in_use.id.clone()))
 }
 
-/// Refuses a deploy that would ignore a new key, bring an old key back, or leave a password empty with nobody
-/// watching. Returns the names of `--give-up` that it has used.
+/// Whether a person has chosen the value that a secret has in this request.
+fn is_chosen(deployment: &Deployment, requested: &StackRequest, name: &str) -> bool {
+    let data = &requested.secrets[name].data.0;
+    let mut uses = requested.services.values().flat_map(|service| &service.secrets);
+    // A stored variable has only one value, which a person has set.
+    uses.any(|(used, file)| used == name && name_at(&file.name).is_some())
+        || requested.source.variables.values().any(|variable| variable.value.as_bytes() == data)
+        || requested.edited_secrets.contains(name)
+        || deployment.consent.leave_data.iter().any(|given_up| given_up == name)
+}
+
+/// Refuses a deploy that would ignore a new key, bring an old key back, or leave a new password empty. Returns the
+/// names of `--give-up` that it has used.
 pub(super) fn check_deploy(present: &Present<'_>, deployment: &Deployment, content: &Content) -> Result<Vec<String>> {
     let (requested, stack) = (&deployment.requested, present.name);
-    if deployment.with_old_variables.is_some() {
-        return Ok(Vec::new());
-    }
-    if deployment.is_followed && !requested.empty_passwords.is_empty() {
-        let names = Vec::from_iter(requested.empty_passwords.iter().cloned()).join(", ");
+    let replaced = replaced(present);
+    let mut revived = revived_variables(present, &replaced, requested, content);
+    if let Some(before) = &deployment.with_old_variables {
+        let Some((name, origin)) = revived.iter().find(|(name, _)| before.source.variables.contains_key(*name)) else {
+            return Ok(Vec::new());
+        };
         return Err(Denied::BadRequest(format!(
-            "a password would be empty, because these variables are not set: {names}. Set each with `skep env set -p \
-             {stack} --secret NAME`"
+            "nothing was changed, because {name} would get its old value from {origin}, which was replaced.\nWrite the \
+             present value there, or remove the line, and deploy first. `skep env set -p {stack} {name}=` empties it"
         )));
     }
-    let revived = revived_variables(present, requested, content);
     let is_given_up = |name: &String| deployment.consent.leave_data.contains(name);
+    let empty = Vec::from_iter(requested.empty_passwords.iter().filter(|name| !is_given_up(name)).cloned());
+    // Makers' files have optional passwords, and a first deploy is watched.
+    if !empty.is_empty() && (deployment.is_followed || present.good.is_some()) {
+        return Err(Denied::BadRequest(format!(
+            "nothing was deployed, because a password would be empty: these variables are not set: {}.\nSet each with \
+             `skep env set -p {stack} --secret NAME`, or write ${{NAME:-}} if it may be empty",
+            empty.join(", ")
+        )));
+    }
+    // A secret that is in use has stayed. One that was removed with its stack has nothing to stay at.
+    let is_revived = |name: &&String| {
+        present.view.secret_versions(name).is_empty()
+            && replaced.has(name, &requested.secrets[*name].data.0)
+            && !is_chosen(deployment, requested, name)
+    };
+    revived.extend(requested.secrets.keys().filter(is_revived).map(|name| (name.clone(), "the project".to_owned())));
     let describe = |variables: &BTreeMap<String, String>| {
         let open = Vec::from_iter(variables.iter().filter(|(name, _)| !is_given_up(name)));
         let names = Vec::from_iter(open.iter().map(|(name, origin)| format!("{name} (from {origin})"))).join(", ");
@@ -136,47 +173,60 @@ pub(super) fn check_deploy(present: &Present<'_>, deployment: &Deployment, conte
     }
     if let Some((names, _, flags)) = describe(&revived) {
         return Err(Denied::BadRequest(format!(
-            "nothing was deployed, because these variables have old values that were replaced since: {names}.\nGet the \
+            "nothing was deployed, because these keys have old values that were replaced since: {names}.\nGet the \
              present values from whoever changed them.\nTo return to the old values, add:{flags}"
         )));
     }
-    let names = revived.into_keys().chain(requested.overridden_edits.keys().chain(requested.secrets.keys()).cloned());
-    Ok(names.filter(is_given_up).collect())
+    let others = requested.overridden_edits.keys().chain(requested.secrets.keys()).chain(&requested.empty_passwords);
+    Ok(revived.into_keys().chain(others.cloned()).filter(is_given_up).collect())
 }
 
 /// Returns the variables of the project that would give a service a replaced password, each with its place.
-fn revived_variables(present: &Present<'_>, requested: &StackRequest, content: &Content) -> BTreeMap<String, String> {
-    let base = present.base();
-    let (running, mut changed) = (passwords(&base), passwords(content));
-    changed.retain(|place, password| running.get(place).is_some_and(|running| running != password));
-    if changed.is_empty() {
-        return BTreeMap::new();
-    }
-    let known = known(present);
-    changed.retain(|place, password| known.contains(&digest(place, password.as_bytes())));
+fn revived_variables(
+    present: &Present<'_>,
+    replaced: &ReplacedKeys,
+    requested: &StackRequest,
+    content: &Content,
+) -> BTreeMap<String, String> {
+    let revived = revived_passwords(present, replaced, content);
     let has_one = |name: &str, value: &SecretBytes| {
-        let line = format!("{name}={}", String::from_utf8_lossy(&value.0));
-        changed.values().any(|password| password.as_bytes() == value.0 || secret_in_variable(&line) == Some(password))
+        let value = String::from_utf8_lossy(&value.0);
+        revived.values().any(|password| *password == value || key_in(name, &value) == Some(password))
     };
     let old = requested.unedited_variables.iter().filter(|(name, variable)| has_one(name, &variable.value));
     old.map(|(name, variable)| (name.clone(), variable.origin.clone())).collect()
 }
 
+/// Returns the replaced passwords of a content by place, except those that a person has already brought back.
+fn revived_passwords<'a>(
+    present: &Present<'_>,
+    replaced: &ReplacedKeys,
+    content: &'a Content,
+) -> BTreeMap<String, &'a str> {
+    let base = present.base();
+    let (running, mut revived) = (passwords(&base), passwords(content));
+    revived.retain(|place, password| running.get(place) != Some(password) && replaced.has(place, password.as_bytes()));
+    revived
+}
+
 /// Gives the services of a rollback the present secrets, and the passwords that the same services have now. Returns
 /// the names of the keys that stay, and those of `asked` that return to their old values.
+///
+/// # Errors
+///
+/// A service would get a replaced password that has no successor, as in a service that was removed since.
 pub(super) fn keep_in_rollback(
     present: &Present<'_>,
     variables: &RollbackKeys,
     asked: &[String],
     target: &Content,
     content: &mut Content,
-) -> (BTreeSet<String>, Vec<String>) {
+) -> Result<(BTreeSet<String>, Vec<String>)> {
     let (view, base) = (present.view, present.base());
     let (mut kept, mut given_up) = (BTreeSet::new(), Vec::new());
     let mut stays = |name: &str, value: &[u8]| {
         let is_old_value = |(name, old): &(String, String)| {
-            old.as_bytes() == value
-                || secret_in_variable(&format!("{name}={old}")).is_some_and(|it| it.as_bytes() == value)
+            old.as_bytes() == value || key_in(name, old).is_some_and(|it| it.as_bytes() == value)
         };
         let is_asked = asked.iter().any(|asked| asked == name);
         let stays = !is_asked && !variables.given_up.iter().any(is_old_value);
@@ -190,7 +240,7 @@ pub(super) fn keep_in_rollback(
             // A line that the present variables have changed is newer than the one that runs.
             let old = target.services.get(service).and_then(|entry| entry.spec.task.container_named(member));
             for line in container.env.iter_mut().filter(|line| old.is_some_and(|old| old.env.contains(line))) {
-                let Some((name, password)) = password_in(line) else { continue };
+                let Some((name, password)) = key_in_line(line) else { continue };
                 // A URL that differs in more than its password leads to another server.
                 let is_successor =
                     |other: &&String| *other != line && with_password(other, password).as_ref() == Some(line);
@@ -211,7 +261,18 @@ pub(super) fn keep_in_rollback(
             }
         }
     }
-    (kept, given_up)
+    for (place, password) in revived_passwords(present, &replaced(present), content) {
+        let (service, name) = place.split_once('/').unwrap_or_default();
+        let is_stored = |variable: &StackVariable| variable.value.contains(password);
+        let is_set_by_person = variables.source.iter().any(|source| source.variables.values().any(is_stored));
+        if !is_set_by_person && stays(name, password.as_bytes()) {
+            return Err(Denied::BadRequest(format!(
+                "nothing was rolled back, because {service} would get an old value of {name}, which was replaced \
+                 since.\nDeploy the old files with the present value. To return to the old value, add: --give-up {name}"
+            )));
+        }
+    }
+    Ok((kept, given_up))
 }
 
 /// Returns the secret that the container has at the same path now, or else the version in use of the same name.
@@ -237,7 +298,7 @@ pub(super) fn renew_job(present: &Present<'_>, job: &mut ServiceSpec) {
 
     for (_, container) in job.task.containers_mut() {
         for line in &mut container.env {
-            let newer = secret_in_variable(line).and_then(|old| with_password(line, successors.get(old)?));
+            let newer = key_in_line(line).and_then(|(_, old)| with_password(line, successors.get(old)?));
             newer.into_iter().for_each(|newer| *line = newer);
         }
         for used in &mut container.secrets {
@@ -271,7 +332,7 @@ pub(super) fn only_difference(old: &Content, new: &Content) -> Option<BTreeSet<S
             let old = old.task.container_named(member)?;
             container.pull_auth.clone_from(&old.pull_auth);
             for (old, line) in old.env.iter().zip(&mut container.env).filter(|(old, line)| old != line) {
-                let (name, password) = password_in(old)?;
+                let (name, password) = key_in_line(old)?;
                 *line = with_password(line, password)?;
                 names.insert(name.to_owned());
             }

@@ -9,6 +9,7 @@ use skep_model::resource::Resource;
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, View};
 
+use super::present::Present;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::request::Request;
@@ -61,10 +62,11 @@ pub fn changes(view: &View, name: &str) -> Vec<Change> {
     changes
 }
 
-/// Returns the changes that delete a stack's record with its history. Its variables stay.
+/// Returns the changes that delete a stack's record with its history. Its variables stay, and the replaced keys of its
+/// project.
 pub fn forget_stack(view: &View, name: &str) -> Vec<Change> {
     let variables =
         Some(view.stack_variables(name)).filter(|all| !all.is_empty() && view.get::<Preview>(name).is_none());
     let kept = variables.and_then(|variables| super::kept_variables::keep_variables(view, name, variables));
-    kept.into_iter().chain(view.delete::<Stack>(name)).collect()
+    kept.into_iter().chain(super::keys::remember(&Present::of(view, name))).chain(view.delete::<Stack>(name)).collect()
 }

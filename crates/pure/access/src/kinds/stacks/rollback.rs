@@ -46,7 +46,7 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
     }
     let asked = &requested.consent.leave_data;
     let (mut kept, mut given_up) =
-        keys::keep_in_rollback(&present, &requested.keys, asked, &target.content, &mut content);
+        keys::keep_in_rollback(&present, &requested.keys, asked, &target.content, &mut content)?;
     kept.extend(requested.keys.kept.iter().cloned());
     given_up.extend(requested.keys.given_up.iter().map(|(name, _)| name.clone()));
 

@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use skep_model::containers::secret::VersionOrigin;
+use skep_model::deploys::stack::keys::ReplacedKeys;
 use skep_model::deploys::validate;
 use skep_model::networking::network::{ENCRYPTED_OPTION, NetworkSpec, SubnetChoice};
 use skep_model::routing::proxy::PURPOSE_LABEL;
@@ -36,8 +37,8 @@ pub(super) struct Uploads<'a> {
     pub(super) remarks: Vec<String>,
     /// The networks that `steps` create.
     new_networks: Vec<(NetworkId, NetworkSpec)>,
-    /// Digests of the keys that the stack has run with, once a secret has needed them.
-    pub(super) known_keys: OnceCell<BTreeSet<String>>,
+    /// The stack's replaced keys, once a secret has needed them.
+    pub(super) replaced_keys: OnceCell<ReplacedKeys>,
 }
 
 /// Asks for all the networks that the swarm lacks in one fact request.
@@ -74,7 +75,7 @@ impl<'a> Uploads<'a> {
             warnings: Vec::new(),
             remarks: Vec::new(),
             new_networks: Vec::new(),
-            known_keys: OnceCell::new(),
+            replaced_keys: OnceCell::new(),
         }
     }
 

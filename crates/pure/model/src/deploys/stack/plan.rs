@@ -29,6 +29,8 @@ pub struct DataPlan {
     pub notes: Vec<String>,
     /// Sentences about the keys and variables that keep their present values, and about the release's commit.
     pub remarks: Vec<String>,
+    /// The services whose sources have changed, and whose new images the plan does not have yet.
+    pub rebuilds: Vec<String>,
     /// The client makes these before the deploy.
     pub imports: Vec<PlannedImport>,
     /// Volumes of which the deploy first sets a copy aside.

@@ -38,6 +38,8 @@ pub struct StackRequest {
     pub empty_passwords: BTreeSet<String>,
     /// `None` if the files do not come from a client's folder.
     pub project: Option<StackProject>,
+    /// See [`super::plan::DataPlan::rebuilds`].
+    pub rebuilds: Vec<String>,
     /// Sentences for the plan.
     pub remarks: Vec<String>,
     pub trees: Vec<TreeRequest>,
