@@ -12,6 +12,8 @@ pub(crate) enum Rule {
     Undo,
     Consent,
     Protected,
+    ReplacedKey,
+    ForeignKey,
 }
 
 #[derive(Clone, Debug)]
@@ -37,6 +39,8 @@ impl fmt::Display for Fault {
             Rule::Undo => "4 (a mistake can be undone)",
             Rule::Consent => "5 (consent is specific, and harmless commands need none)",
             Rule::Protected => "6 (protected data stays so, and a restore gives what the table claimed)",
+            Rule::ReplacedKey => "A for keys (a replaced key never runs again)",
+            Rule::ForeignKey => "B for keys (no stack gets another's key)",
         };
         write!(f, "Rule {rule} is broken: {}", self.text)
     }
@@ -56,6 +60,8 @@ pub(crate) struct Keeper {
     pub(crate) is_task: bool,
     pub(crate) writes: bool,
     pub(crate) reach: Reach,
+    /// Its environment, by name.
+    pub(crate) variables: BTreeMap<String, String>,
 }
 
 /// The hosts on which a container's mount means the swarm's data.

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::owner::judge::{self, Keeper, Rule, Verdict};
+use crate::owner::actions::ACTIONS;
+use crate::owner::judge::{Keeper, Rule, Verdict};
 use crate::owner::project::{Face, Kind, Project, Service};
+use crate::owner::table::{Action, Player};
 use crate::owner::world::{MANAGER, NODES, World};
 
 /// It is never due in a story, except in the first minute of a leap day.
@@ -27,61 +29,10 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    /// Returns `None` on dockerd.
-    pub(crate) fn new(face: Face, kinds: &[Kind]) -> Option<Self> {
-        let project = Project::new(face, kinds);
-        Some(Self {
-            world: World::new()?,
-            project,
-            expected: BTreeMap::new(),
-            ran_outside: Vec::new(),
-            protected: BTreeSet::new(),
-            backed_up: BTreeSet::new(),
-            serial: 0,
-        })
-    }
-
     /// Returns a name that was not used before.
     pub(crate) fn fresh(&mut self, prefix: &str) -> String {
         self.serial += 1;
         format!("{prefix}{}", self.serial)
-    }
-
-    /// Makes the project's files and its external volumes.
-    pub(crate) fn begin(&mut self) -> Verdict {
-        match self.project.face {
-            Face::Stack => {
-                self.world.run("git init -qb main; echo first >nginx.conf")?;
-                self.world
-                    .run("printf '%s\\n' rows 'pgdata*' 'onefile*' 'uploads*/*' 'stuff*/*' '!.gitkeep' >.gitignore")?;
-            }
-            Face::Kubernetes => {
-                self.world
-                    .run("skep settings set kubernetes.enabled=true; skep kubeconfig --name owner >$KUBECONFIG")?;
-                let is_ready = || self.world.ask("kubectl get --raw /readyz").code == 0;
-                self.world.until(Rule::Consent, "the Kubernetes API answers", is_ready)?;
-            }
-            Face::Docker => {}
-        }
-        for Service { kind, .. } in self.project.services.clone() {
-            match kind {
-                Kind::Uploads | Kind::Stuff => _ = self.world.run(&format!("mkdir {kind}; touch {kind}/.gitkeep"))?,
-                Kind::Webroot => _ = self.world.run(&format!("mkdir {kind}; touch {kind}/ledger {kind}/index.html"))?,
-                Kind::Onefile => _ = self.world.run(&format!("touch {kind}"))?,
-                Kind::Inherited | Kind::Media => self.fill_by_hand(kind, MANAGER)?,
-                // Docker's services make no folder of the host.
-                Kind::Hostdir if self.project.face == Face::Docker => {
-                    for host in NODES {
-                        self.world.run(&format!("skep lab exec --name $LAB node{host} -- mkdir $SRV/{kind}"))?;
-                    }
-                }
-                _ => {}
-            }
-        }
-        if self.project.face == Face::Stack {
-            self.commit()?;
-        }
-        Ok(())
     }
 
     pub(crate) fn fill_by_hand(&mut self, kind: Kind, host: usize) -> Verdict {
@@ -99,30 +50,6 @@ impl Owner {
 
     pub(crate) fn is_live(&self) -> bool {
         self.world.witness().judge.is_live
-    }
-
-    /// Deploys for the first time, unless that has happened.
-    pub(crate) fn go_live(&mut self) -> Verdict {
-        if self.is_live() {
-            return Ok(());
-        }
-        self.world.note("# the first deploy".to_owned());
-        self.world.witness().judge.is_live = true;
-        let is_contested = |service: &&Service| service.avoids.is_some() && self.ran_outside.contains(&service.kind);
-        let contested = Vec::from_iter(self.project.services.iter().filter(is_contested).map(|service| service.kind));
-        if !contested.is_empty() {
-            // A constraint may exclude the host that has the data.
-            let command = self.deploy_command("--detach")?;
-            let is_accepted = self.risk(&contested, &command)?.is_none();
-            for kind in contested {
-                if is_accepted {
-                    self.runs_or_explains(kind, |_| true)?;
-                }
-                self.project.service_mut(kind).avoids = None;
-            }
-        }
-        self.deploy()?;
-        self.audit()
     }
 
     pub(crate) fn save(&self) -> Verdict {
@@ -205,20 +132,7 @@ impl Owner {
 
     /// Runs a command that skep may refuse for the sake of these kinds' data. Returns the refusal.
     pub(crate) fn risk(&self, kinds: &[Kind], command: &str) -> Verdict<Option<String>> {
-        self.risk_naming(&Vec::from_iter(kinds.iter().flat_map(|kind| self.names(*kind))), command)
-    }
-
-    /// The same, for a refusal that must have one of these texts.
-    pub(crate) fn risk_naming(&self, names: &[String], command: &str) -> Verdict<Option<String>> {
-        let before = self.world.state();
-        let outcome = self.world.attempt(command)?;
-        if outcome.code == 0 {
-            return Ok(None);
-        }
-        let is_refusal = outcome.code == 1 || !command.starts_with("skep ");
-        Rule::Consent.demands(is_refusal, format!("`{command}` neither worked nor was refused"))?;
-        judge::refusal(&outcome.output, names, &before, &self.world.state())?;
-        Ok(Some(outcome.output))
+        self.world.risk(&Vec::from_iter(kinds.iter().flat_map(|kind| self.names(*kind))), command)
     }
 
     /// Returns the oldest running task of a kind's main service.
@@ -284,16 +198,100 @@ impl Owner {
             let tasks = self.world.tasks(&service.name);
             tasks.len() == service.replicas && tasks.iter().all(|task| Some(task.host) != service.avoids)
         };
-        if !services.iter().all(runs) || self.world.witness().keepers().len() != wanted || self.is_moving() {
-            return false;
+        services.iter().all(runs) && !self.is_moving() && self.world.runs_exactly(wanted)
+    }
+}
+
+impl Player for Owner {
+    type Face = Face;
+    type Kind = Kind;
+
+    const FACES: &[Face] = &[Face::Stack, Face::Stack, Face::Stack, Face::Stack, Face::Docker, Face::Kubernetes];
+    const ACTIONS: &[Action<Self>] = ACTIONS;
+
+    fn kinds(face: Face) -> &'static [Kind] {
+        face.kinds()
+    }
+
+    fn new(face: Face, kinds: &[Kind]) -> Option<Self> {
+        let project = Project::new(face, kinds);
+        Some(Self {
+            world: World::new()?,
+            project,
+            expected: BTreeMap::new(),
+            ran_outside: Vec::new(),
+            protected: BTreeSet::new(),
+            backed_up: BTreeSet::new(),
+            serial: 0,
+        })
+    }
+
+    fn world(&self) -> &World {
+        &self.world
+    }
+
+    /// Makes the project's files and its external volumes.
+    fn begin(&mut self) -> Verdict {
+        match self.project.face {
+            Face::Stack => {
+                self.world.run("git init -qb main; echo first >nginx.conf")?;
+                self.world
+                    .run("printf '%s\\n' rows 'pgdata*' 'onefile*' 'uploads*/*' 'stuff*/*' '!.gitkeep' >.gitignore")?;
+            }
+            Face::Kubernetes => {
+                self.world
+                    .run("skep settings set kubernetes.enabled=true; skep kubeconfig --name owner >$KUBECONFIG")?;
+                let is_ready = || self.world.ask("kubectl get --raw /readyz").code == 0;
+                self.world.until(Rule::Consent, "the Kubernetes API answers", is_ready)?;
+            }
+            Face::Docker => {}
         }
-        let mut tasks = self.world.list(MANAGER, "/tasks");
-        tasks.retain(|task| task["DesiredState"] == "running" || task["DesiredState"] == "ready");
-        tasks.len() == wanted && tasks.iter().all(|task| task["Status"]["State"] == "running")
+        for Service { kind, .. } in self.project.services.clone() {
+            match kind {
+                Kind::Uploads | Kind::Stuff => _ = self.world.run(&format!("mkdir {kind}; touch {kind}/.gitkeep"))?,
+                Kind::Webroot => _ = self.world.run(&format!("mkdir {kind}; touch {kind}/ledger {kind}/index.html"))?,
+                Kind::Onefile => _ = self.world.run(&format!("touch {kind}"))?,
+                Kind::Inherited | Kind::Media => self.fill_by_hand(kind, MANAGER)?,
+                // Docker's services make no folder of the host.
+                Kind::Hostdir if self.project.face == Face::Docker => {
+                    for host in NODES {
+                        self.world.run(&format!("skep lab exec --name $LAB node{host} -- mkdir $SRV/{kind}"))?;
+                    }
+                }
+                _ => {}
+            }
+        }
+        if self.project.face == Face::Stack {
+            self.commit()?;
+        }
+        Ok(())
+    }
+
+    fn go_live(&mut self) -> Verdict {
+        if self.is_live() {
+            return Ok(());
+        }
+        self.world.note("# the first deploy".to_owned());
+        self.world.witness().judge.is_live = true;
+        let is_contested = |service: &&Service| service.avoids.is_some() && self.ran_outside.contains(&service.kind);
+        let contested = Vec::from_iter(self.project.services.iter().filter(is_contested).map(|service| service.kind));
+        if !contested.is_empty() {
+            // A constraint may exclude the host that has the data.
+            let command = self.deploy_command("--detach")?;
+            let is_accepted = self.risk(&contested, &command)?.is_none();
+            for kind in contested {
+                if is_accepted {
+                    self.runs_or_explains(kind, |_| true)?;
+                }
+                self.project.service_mut(kind).avoids = None;
+            }
+        }
+        self.deploy()?;
+        self.audit()
     }
 
     /// Waits until the project runs. Then every task shows its rows and its shipped files, and writes another row.
-    pub(crate) fn audit(&self) -> Verdict {
+    fn audit(&self) -> Verdict {
         self.world.until(Rule::StartsOnItsData, "all services run", || self.is_at_rest())?;
         self.world.witness().examine_all()?;
         for name in &self.protected {

@@ -33,6 +33,8 @@ pub(crate) struct Witness {
     pub(crate) fault: Option<Fault>,
     /// True while the laptop's tasks are those of a second swarm.
     pub(crate) is_rehearsing: bool,
+    /// The containers that have started, also those that have ended since. A reader may empty the list.
+    pub(crate) started: Vec<Keeper>,
     connections: Vec<Connection>,
     starts: usize,
     rows: usize,
@@ -65,6 +67,7 @@ impl Witness {
         if self.is_rehearsing && host == LAPTOP {
             connection.keeper.reach = Reach::Nowhere;
         }
+        self.started.push(connection.keeper.clone());
         let others = self.keepers();
         // A container that waited in the listener's queue may have ended before the others began.
         if !connection.is_open() {
@@ -149,6 +152,7 @@ impl Connection {
             is_task,
             writes: variable("MODE") == "rw",
             reach,
+            variables: serde_json::from_value(greeting["variables"].clone()).ok()?,
         };
         Some(Self { keeper, target, stream })
     }

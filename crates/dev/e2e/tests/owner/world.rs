@@ -1,5 +1,5 @@
-//! The test cluster of the randomized data-loss test: a manager, two workers and a laptop. This module runs a simulated
-//! user's commands there, and keeps a transcript of the commands.
+//! The test cluster of the randomized data-loss test: a manager, two workers and a laptop, or the manager alone. This
+//! module runs a simulated user's commands there, and keeps a transcript of the commands.
 
 use std::cell::RefCell;
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +12,7 @@ use serde_json::Value;
 use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, busybox_tar, compare, skep_binary};
 
-use crate::owner::judge::{Keeper, Rule, Verdict};
+use crate::owner::judge::{self, Keeper, Rule, Verdict};
 use crate::owner::witness::{LAPTOP, Witness};
 
 pub(crate) const MANAGER: usize = 1;
@@ -39,17 +39,20 @@ const IMAGES: &str = r#"tar -rf image.tar -C "$(dirname "$KEEPER")" ledger-keepe
     command='CMD ["/bin/sh", "-c", "trap \"sleep 0.2; exit\" TERM; /ledger-keeper & wait"]'
     docker import -c "$command" image.tar keeper:plain
     docker import -c "$command" -c 'VOLUME /data' image.tar keeper:volume
-    for tag in plain volume; do docker tag keeper:$tag rebuilt:$tag; done
-    docker save -o image.tar keeper:plain keeper:volume rebuilt:plain rebuilt:volume
-    for host in $HOST2 $HOST3 $LAPTOP; do docker -H $host load -i image.tar; done"#;
+    for tag in plain volume; do docker tag keeper:$tag rebuilt:$tag; done"#;
 
 const SET_UP: &str = r#"mkdir bin shop
     ln -s "$SKEP" bin/skep
-    ln -s "${SKEP_COMPOSE_ORACLE:?run ./test}" bin/docker-compose
-    ln -s "${SKEP_KUBE_TOOLS:?run ./test}/bin/kubectl" bin/kubectl
     printf '[user]\nname = Owner\nemail = owner@example.com\n' >.gitconfig
-    docker swarm init --advertise-addr $NODE1
-    for host in $HOST2 $HOST3; do docker -H $host swarm join --token $(docker swarm join-token -q worker) $NODE1; done"#;
+    docker swarm init --advertise-addr $NODE1"#;
+
+const OTHER_CLIENTS: &str = r#"ln -s "${SKEP_COMPOSE_ORACLE:?run ./test}" bin/docker-compose
+    ln -s "${SKEP_KUBE_TOOLS:?run ./test}/bin/kubectl" bin/kubectl"#;
+
+const OTHER_HOSTS: &str = r#"token=$(docker swarm join-token -q worker)
+    for host in $HOST2 $HOST3; do docker -H $host swarm join --token $token $NODE1; done
+    docker save -o image.tar keeper:plain keeper:volume rebuilt:plain rebuilt:volume
+    for host in $HOST2 $HOST3 $LAPTOP; do docker -H $host load -i image.tar; done"#;
 
 pub(crate) struct Outcome {
     pub(crate) code: i32,
@@ -71,8 +74,22 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Returns `None` on dockerd.
+    /// Starts all four hosts. Returns `None` on dockerd.
     pub(crate) fn new() -> Option<Self> {
+        let mut world = Self::start(LAPTOP)?;
+        world.shell.export("LAPTOP", &format!("unix://{}", world.shell.lab.socket(LAPTOP)));
+        world.shell.sh(OTHER_CLIENTS).ok();
+        world.shell.sh(OTHER_HOSTS).ok();
+        Some(world)
+    }
+
+    /// Starts only the manager, and needs neither Compose nor kubectl. Returns `None` on dockerd.
+    pub(crate) fn with_one_host() -> Option<Self> {
+        Self::start(MANAGER)
+    }
+
+    /// Starts the hosts up to `last_host`, with a swarm and the images on the first.
+    fn start(last_host: usize) -> Option<Self> {
         if skep_e2e::is_dockerd() {
             return None;
         }
@@ -82,18 +99,19 @@ impl World {
             std::fs::create_dir_all(&folder).expect("a folder");
             UnixListener::bind(folder.join("socket")).expect("a socket")
         };
-        let witness = Witness::start((1..=LAPTOP).map(listen).collect());
+        let witness = Witness::start((1..=last_host).map(listen).collect());
         let boot = hosts.path().join("boot");
         std::fs::write(&boot, BOOT).expect("a script");
         std::fs::set_permissions(&boot, std::fs::Permissions::from_mode(0o755)).expect("it can be run");
         std::os::unix::fs::symlink(skep_binary(), hosts.path().join("skep")).expect("a link");
-        let mut shell = Shell::of(Lab::up(&["--workers", "3", "--no-swarm", "--daemon", &boot.to_string_lossy()]))?;
+        let workers = (last_host - 1).to_string();
+        let mut shell =
+            Shell::of(Lab::up(&["--workers", &workers, "--no-swarm", "--daemon", &boot.to_string_lossy()]))?;
         let home = shell.folder.path().display().to_string();
         shell.export("HOME", &home);
         shell.export("PATH", &format!("{home}/bin:{}", std::env::var("PATH").expect("a PATH")));
         shell.export("KUBECONFIG", &format!("{home}/kubeconfig"));
         shell.export("NO_PROXY", "*");
-        shell.export("LAPTOP", &format!("unix://{}", shell.lab.socket(LAPTOP)));
         shell.export("SRV", &hosts.path().join("srv").to_string_lossy());
         shell.export("WITNESS", "--mount type=bind,src=/run/witness,dst=/run/witness,ro");
         shell.export("KEEPER", env!("CARGO_BIN_EXE_ledger-keeper"));
@@ -164,6 +182,19 @@ impl World {
         Ok(output)
     }
 
+    /// Runs a command that skep may refuse. Returns the refusal, which must have one of these texts.
+    pub(crate) fn risk(&self, names: &[String], command: &str) -> Verdict<Option<String>> {
+        let before = self.state();
+        let outcome = self.attempt(command)?;
+        if outcome.code == 0 {
+            return Ok(None);
+        }
+        let is_refusal = outcome.code == 1 || !command.starts_with("skep ");
+        Rule::Consent.demands(is_refusal, format!("`{command}` neither worked nor was refused"))?;
+        judge::refusal(&outcome.output, names, &before, &self.state())?;
+        Ok(Some(outcome.output))
+    }
+
     /// Writes a file, unless it has this text.
     pub(crate) fn write(&self, file: &str, text: &str) -> Verdict {
         if !std::fs::read_to_string(self.path(file)).is_ok_and(|present| present == text) {
@@ -200,6 +231,16 @@ impl World {
     /// Returns a list of the Docker API.
     pub(crate) fn list(&self, host: usize, path: &str) -> Vec<Value> {
         compare::get(self.shell.lab.socket(host), path).as_array().cloned().unwrap_or_default()
+    }
+
+    /// Whether this many containers run, and the swarm is about to replace none.
+    pub(crate) fn runs_exactly(&self, wanted: usize) -> bool {
+        if self.witness().keepers().len() != wanted {
+            return false;
+        }
+        let mut tasks = self.list(MANAGER, "/tasks");
+        tasks.retain(|task| task["DesiredState"] == "running" || task["DesiredState"] == "ready");
+        tasks.len() == wanted && tasks.iter().all(|task| task["Status"]["State"] == "running")
     }
 
     /// Returns the rows of `skep volume ls`.

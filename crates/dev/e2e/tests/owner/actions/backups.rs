@@ -4,6 +4,7 @@
 use crate::owner::judge::{Fault, Keeper, Rule, Verdict};
 use crate::owner::player::{Owner, SCHEDULE};
 use crate::owner::project::Kind;
+use crate::owner::table::Player as _;
 use crate::owner::witness::LAPTOP;
 use crate::owner::world::MANAGER;
 
@@ -54,7 +55,7 @@ pub(super) fn restore(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     let saved = owner.world.witness().judge.ledger(&task.ledger);
     owner.audit()?;
     let command = format!("skep backup restore {name}");
-    let refusal = owner.risk_naming(&[name], &command)?.unwrap_or_default();
+    let refusal = owner.world.risk(&[name], &command)?.unwrap_or_default();
     Rule::Protected
         .demands(refusal.contains(&claimed), format!("the restore does not offer the backup of {claimed}"))?;
     owner.world.witness().judge.rewind(&task.ledger, saved);

@@ -7,6 +7,7 @@ use super::home_or_other;
 use crate::owner::judge::{GIVEN_UP, Rule, Verdict};
 use crate::owner::player::Owner;
 use crate::owner::project::{Face, Kind};
+use crate::owner::table::Player as _;
 use crate::owner::witness::LAPTOP;
 use crate::owner::world::NODES;
 
@@ -50,7 +51,7 @@ pub(super) fn leave_up(owner: &mut Owner, kind: Kind, choice: usize) -> Verdict 
     let compose = format!("{} -p {name}", compose(owner, NODES[choice % NODES.len()])?);
     up(owner, kind, &compose)?;
     let command = owner.deploy_command("--detach")?;
-    if owner.risk_naming(&[kind.to_string(), "compose down".to_owned()], &command)?.is_none() {
+    if owner.world.risk(&[kind.to_string(), "compose down".to_owned()], &command)?.is_none() {
         owner.runs_or_explains(kind, |_| true)?;
     }
     down(owner, &compose)?;

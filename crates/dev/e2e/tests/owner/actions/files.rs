@@ -7,6 +7,7 @@ use crate::deploy::git::serve_folder;
 use crate::owner::judge::{Rule, Verdict};
 use crate::owner::player::Owner;
 use crate::owner::project::{Kind, Service};
+use crate::owner::table::Player as _;
 
 const WEB_USER: u32 = 33;
 /// More than a revision's files may have.

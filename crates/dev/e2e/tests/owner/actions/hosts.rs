@@ -4,6 +4,7 @@
 use crate::owner::judge::{Rule, Verdict};
 use crate::owner::player::Owner;
 use crate::owner::project::{Face, Kind};
+use crate::owner::table::Player as _;
 use crate::owner::witness::LAPTOP;
 use crate::owner::world::{MANAGER, NODES};
 

@@ -14,32 +14,12 @@ mod stages;
 mod verbs;
 mod volumes;
 
-use crate::owner::judge::Verdict;
 use crate::owner::player::Owner;
 use crate::owner::project::{Face, Kind};
+use crate::owner::table::{Action, always, before, live};
 use crate::owner::world::NODES;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Time {
-    /// Before the first deploy.
-    Before,
-    Live,
-}
-
-type Fits = fn(Face, Kind) -> bool;
-/// Takes the kind of the service that the step is about, and a random number.
-type Play = fn(&mut Owner, Kind, usize) -> Verdict;
-
-pub(crate) struct Action {
-    pub(crate) name: &'static str,
-    pub(crate) time: Time,
-    /// Relative frequency among the actions that fit.
-    pub(crate) weight: u32,
-    pub(crate) fits: Fits,
-    pub(crate) play: Play,
-}
-
-pub(crate) const ACTIONS: &[Action] = &[
+pub(crate) const ACTIONS: &[Action<Owner>] = &[
     before("use-first", 8, can_be_used_first, compose::use_first),
     before("leave-compose-up", 2, is_shared_with_compose, compose::leave_up),
     before("avoid-manager", 3, always, services::avoid_manager),
@@ -102,18 +82,6 @@ pub(crate) const ACTIONS: &[Action] = &[
     live("retry", 1, |face, kind| is_stack(face, kind) && is_volume(face, kind), stages::retry),
     live("old-label", 1, |face, kind| is_stack(face, kind) && is_volume(face, kind), stages::old_label),
 ];
-
-const fn before(name: &'static str, weight: u32, fits: Fits, play: Play) -> Action {
-    Action { name, time: Time::Before, weight, fits, play }
-}
-
-const fn live(name: &'static str, weight: u32, fits: Fits, play: Play) -> Action {
-    Action { name, time: Time::Live, weight, fits, play }
-}
-
-fn always(_: Face, _: Kind) -> bool {
-    true
-}
 
 fn is_stack(face: Face, _: Kind) -> bool {
     face == Face::Stack

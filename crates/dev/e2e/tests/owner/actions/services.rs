@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::owner::judge::{Keeper, Rule, Verdict};
 use crate::owner::player::Owner;
 use crate::owner::project::{Face, Kind};
+use crate::owner::table::Player as _;
 use crate::owner::world::{MANAGER, NODES};
 
 pub(super) fn avoid_manager(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {

@@ -7,6 +7,7 @@ use super::backups::protect;
 use crate::owner::judge::{Rule, Verdict};
 use crate::owner::player::{Owner, SCHEDULE};
 use crate::owner::project::{Kind, Project, Service};
+use crate::owner::table::Player as _;
 
 /// More than the revisions that a stack keeps.
 const TRIES: usize = 12;
@@ -47,7 +48,7 @@ pub(super) fn forget_env(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
         .run(&format!("echo PASSWORD=production >~/production.env; {deploy} -p shop --env-file ~/production.env"))?;
     owner.audit()?;
     owner.world.run(&format!("{deploy}; rm ~/production.env"))?;
-    let refusal = owner.risk_naming(&["PASSWORD".to_owned()], &deploy)?;
+    let refusal = owner.world.risk(&["PASSWORD".to_owned()], &deploy)?;
     Rule::Consent.demands(refusal.is_some(), "a deploy without its env file has emptied a password")?;
     owner.world.run(&format!("touch .env; {}", owner.deploy_command("-p shop --env-file .env")?))?;
     owner.deploy()

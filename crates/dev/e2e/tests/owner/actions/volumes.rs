@@ -5,6 +5,7 @@ use super::home_or_other;
 use crate::owner::judge::{Keeper, Rule, Verdict};
 use crate::owner::player::Owner;
 use crate::owner::project::{Face, Kind};
+use crate::owner::table::Player as _;
 use crate::owner::world::NODES;
 
 /// Returns the command that moves a kind's volume to a node that its service accepts. Choice 0 is a worker.
@@ -51,7 +52,7 @@ pub(super) fn tar(owner: &mut Owner, kind: Kind, choice: usize) -> Verdict {
     let command = format!("docker -H $HOST{host} run --rm -v {volume}:/d{mode} keeper:plain {tar}");
     if host == home {
         owner.world.run(&command)?;
-    } else if owner.risk_naming(&[format!("node{home}")], &command)?.is_some() {
+    } else if owner.world.risk(&[format!("node{home}")], &command)?.is_some() {
         return Ok(());
     }
     check_archive(owner, Keeper { host, ..owner.task(kind)? })
