@@ -1,12 +1,13 @@
 //! Disaster recovery: turns the swarm state from a backup into the state of a new swarm, before the first manager
 //! starts (ADR 0043).
 
+mod access;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use skep_access::{Listing, RecoveryChoice};
-use skep_model::admin::access::{Account, OpenSession, SessionKey, Token};
 use skep_model::data::backup::{
     BackupHistory, BackupRun, BackupTarget, Details, Recovery, RecoveryKey, RecoveryStep, SWARM_STATE, Snapshot,
     Target, TargetSlot, Work,
@@ -15,7 +16,6 @@ use skep_model::data::volume::claims::VolumeClaim;
 use skep_model::data::volume::{Home, Marker, Origin, Volume, VolumeStatus};
 use skep_model::deploys::stack::{Ended, Outcome, Phase, Stack};
 use skep_model::id::base36_25;
-use skep_model::nodes::cluster::{Cluster, ClusterSpec};
 use skep_model::nodes::constraint::{Constraint, STANDS_IN_LABEL};
 use skep_model::nodes::node::{Availability, Node, NodeState, NodeStatus, Role};
 use skep_model::resource::{ONLY, Resource};
@@ -33,8 +33,8 @@ pub struct Restorer {
     pub hostname: String,
     pub address: IpAddr,
     pub is_production: bool,
-    /// The swarm that this host manages until the restore.
-    pub replaced: Option<Cluster>,
+    /// The state of the swarm that this host manages until the restore.
+    pub replaced: Option<View>,
     /// The markers of the volumes that this host has, by name.
     pub markers: BTreeMap<String, Marker>,
     /// `None` for a backup in a file.
@@ -43,11 +43,12 @@ pub struct Restorer {
 }
 
 /// The backup target that the state comes from.
-#[derive(Clone, Debug)]
 pub struct Source {
     pub target: Target,
     pub key: RecoveryKey,
     pub state: Snapshot,
+    /// The swarm's newest state, if the user has chosen an older one and the newest can be read.
+    pub newest: Option<View>,
     /// See [`skep_access::StateChoice::until`].
     pub until: Option<Timestamp>,
     /// All repositories, if the old hosts are lost and their data is to come back.
@@ -95,10 +96,9 @@ pub struct Prepared {
 pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Result<Prepared, Refused> {
     // Such a swarm has no target, schedule or branch, and its workers may be unable to follow a newer format.
     if !old.is_converted() {
-        let changes = [end_sessions(old, ids), keep_authority(old, restorer)].concat();
-        let batch = old.in_stored_form(Batch::new(restorer.now, changes))?;
+        let batch = old.in_stored_form(Batch::new(restorer.now, access::changes(old, restorer, ids)))?;
         let view = if batch.changes.is_empty() { old.clone() } else { applied(old, &batch)? };
-        return Ok(Prepared { view, plan: revived_access(old, restorer) });
+        return Ok(Prepared { view, plan: access::plan(old, restorer) });
     }
     let until = restorer.source.as_ref().map_or(restorer.now, |source| source.last_moment(restorer.now));
     let mut lineage = old.lineage().successor(base36_25(ids.next_id()), until);
@@ -119,11 +119,10 @@ pub fn prepare(old: &View, restorer: &Restorer, ids: &mut dyn IdSource) -> Resul
         None => draft.part_from_hosts(),
     }
     draft.drop_work_under_way();
-    draft.changes.extend(end_sessions(old, ids));
-    draft.changes.extend(keep_authority(old, restorer));
+    draft.changes.extend(access::changes(old, restorer, ids));
     let Draft { mut recovery, mut changes, mut plan, .. } = draft;
     recovery.holds_tasks = recovery.is_fetching();
-    plan.extend(revived_access(old, restorer));
+    plan.extend(access::plan(old, restorer));
     plan.extend(recovery.missing.iter().map(|sentence| format!("MISSING: {sentence}")));
     changes.push(old.put(Resource::new(ONLY, recovery)));
     let batch = Batch::new(restorer.now, changes).needing(Format::THIRD);
@@ -137,49 +136,6 @@ fn applied(old: &View, batch: &Batch) -> Result<View, Refused> {
     let mut store = Store::from(old.clone());
     store.apply(old.index() + 1, old.term(), batch)?;
     Ok(store.view())
-}
-
-/// Ends all sessions, because the backup does not know which of them were revoked after it.
-fn end_sessions(old: &View, ids: &mut dyn IdSource) -> Vec<Change> {
-    let new_key = old.get::<SessionKey>(ONLY).map(|_| {
-        let key = SessionKey(format!("{:032x}{:032x}", ids.next_id(), ids.next_id()));
-        old.put(Resource::new(ONLY, key))
-    });
-    old.all::<OpenSession>().filter_map(|session| old.delete::<OpenSession>(session.name)).chain(new_key).collect()
-}
-
-/// Returns the backup's swarm as it is today, if the restoring host manages it.
-fn present_cluster<'a>(old: &View, restorer: &'a Restorer) -> Option<&'a Cluster> {
-    restorer.replaced.as_ref().filter(|present| old.cluster().is_some_and(|saved| saved.id == present.id))
-}
-
-/// A swarm keeps its root certificate and join tokens. Its workers trust no earlier root, and a colleague who has left
-/// may know it.
-fn keep_authority(old: &View, restorer: &Restorer) -> Vec<Change> {
-    let Some((saved, present)) = old.cluster().zip(present_cluster(old, restorer)) else { return Vec::new() };
-    let ClusterSpec { force_rotate, external_cas, .. } = present.spec.clone();
-    vec![
-        Change::SetClusterSpec(Box::new(ClusterSpec { force_rotate, external_cas, ..saved.spec.clone() })),
-        Change::SetRootCa { root_ca: present.root_ca.clone(), at: present.root_rotated_at },
-        Change::SetJoinTokens(present.join_tokens.clone()),
-    ]
-}
-
-/// A removal of an account or a token causes a new backup. But the user may have chosen an older one, and is shown all.
-fn revived_access(old: &View, restorer: &Restorer) -> Vec<String> {
-    const OLD_AUTHORITY: &str = "The root certificate and the join tokens are the backup's. If they were rotated since, \
-        run `docker swarm ca --rotate` again, and let the hosts that are left join again.";
-    let now = restorer.now;
-    let tokens = old.all::<Token>().filter(|token| token.spec.expires_at.is_none_or(|end| now < end));
-    let tokens = Vec::from_iter(tokens.map(|token| format!("{} ({})", token.name, token.spec.role)));
-    let accounts =
-        Vec::from_iter(old.all::<Account>().map(|account| format!("{} ({})", account.name, account.spec.role)));
-    let kinds = [("token", tokens), ("account", accounts)].into_iter().filter(|(_, names)| !names.is_empty());
-    let sentences = kinds.map(|(kind, names)| {
-        let names = names.join(", ");
-        format!("These {kind}s work, as at the time of the backup: {names}. `skep {kind} rm` ends one.")
-    });
-    sentences.chain(present_cluster(old, restorer).is_none().then(|| OLD_AUTHORITY.to_owned())).collect()
 }
 
 struct Draft<'a> {

@@ -99,3 +99,15 @@ fn a_restore_brings_no_revoked_session_back() {
     shell.soon(&format!("get --oauth2-bearer {token} https://$NODE1/skep/session"), "viewer");
     assert!(!is_open(&shell, &session));
 }
+
+#[test]
+fn a_restore_brings_no_removed_account_or_replaced_token_back() {
+    let Some(shell) = swarm(1, 0) else { return };
+    shell.sh("echo correct-horse | skep account create bob --role admin --password-stdin").ok();
+    shell.sh("skep token create leaked; skep token create kept; skep swarm backup state").ok();
+    shell.sh("skep account rm bob; skep token rm leaked; skep token create leaked").ok();
+    shell.sh("skep swarm restore --force state").ok();
+    let left = shell.sh("skep account ls; skep token ls").ok();
+    assert!(left.contains("ada") && left.contains("kept"), "{left}");
+    assert!(!left.contains("bob") && !left.contains("leaked"), "{left}");
+}

@@ -5,7 +5,7 @@ use skep_backup::Repository;
 use skep_cluster::{NodeError, Result};
 use skep_control::recovery::Source;
 use skep_model::NodeId;
-use skep_model::data::backup::{BackupTarget, RecoveryKey, SWARM_STATE, Target, TargetSlot};
+use skep_model::data::backup::{BackupTarget, RecoveryKey, SWARM_STATE, Snapshot, Target, TargetSlot};
 use skep_model::monitoring::overview::SnapshotFile;
 use skep_store::View;
 
@@ -113,13 +113,29 @@ impl Node {
         if let Some(problem) = states.problem {
             return Err(NodeError::BadRequest(problem));
         }
-        let StateChoice { snapshot: state, until, notes } =
+        let StateChoice { snapshot: state, until, newest, mut notes } =
             StateChoice::of(&states, &snapshot, &swarm, crate::clock::now()).map_err(refuse)?;
         let (file, seal) = queries.fetch_state(target.clone(), &key, &state).await?;
         let listings =
             if with_data { Some(queries.catalog(target.clone(), key.clone(), Vec::new()).await?) } else { None };
-        let source = Source { target, key, state, until, listings };
+        let newest = match newest {
+            Some(newest) => match self.read_state(&target, &key, &newest).await {
+                Ok(view) => Some(view),
+                // A damaged backup is a reason to choose an older one.
+                Err(error) => {
+                    notes.push(format!("Tokens and accounts that were removed since are not known: {error}."));
+                    None
+                }
+            },
+            None => None,
+        };
+        let source = Source { target, key, state, newest, until, listings };
         let (node_id, plan) = self.inner.restore(RestoreRequest { key: seal, ..request }, file, Some(source)).await?;
         Ok((node_id, [plan, notes].concat()))
+    }
+
+    async fn read_state(&self, target: &Target, key: &RecoveryKey, snapshot: &Snapshot) -> Result<View> {
+        let (file, seal) = self.inner.host().backups.queries.fetch_state(target.clone(), key, snapshot).await?;
+        skep_os::blocking(move || crate::backup::open(&file, &seal)).await
     }
 }

@@ -74,7 +74,7 @@ impl Inner {
             hostname: self.config.hostname.get(),
             address: advertise.ip(),
             is_production: request.is_production,
-            replaced: self.manager().ok().and_then(|manager| manager.view().cluster().map(|it| (**it).clone())),
+            replaced: self.manager().ok().map(|manager| manager.view()),
             source,
             now: crate::clock::now(),
         };

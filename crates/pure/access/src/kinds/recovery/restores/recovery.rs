@@ -26,6 +26,8 @@ pub struct StateChoice {
     pub snapshot: Snapshot,
     /// Later snapshots of volumes belong to a later state. `None` for the last.
     pub until: Option<Timestamp>,
+    /// The last state of that swarm or of one that has replaced it, if it is later than the chosen one.
+    pub newest: Option<Snapshot>,
     pub notes: Vec<String>,
 }
 
@@ -67,7 +69,10 @@ impl StateChoice {
         let next = all.iter().rfind(|it| it.details.swarm == snapshot.details.swarm && it.moment > snapshot.moment);
 
         let until = next.map(|next| next.moment.min(snapshot.moment.plus(SAME_BACKUP)));
-        Ok(Self { snapshot, until, notes })
+        let swarm = &snapshot.details.swarm;
+        let last = all.iter().find(|it| it.details.swarm == *swarm || it.details.ancestors.contains(swarm));
+        let newest = last.filter(|last| last.moment > snapshot.moment).map(|last| (*last).clone());
+        Ok(Self { snapshot, until, newest, notes })
     }
 }
 
