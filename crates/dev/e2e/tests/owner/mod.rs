@@ -128,6 +128,14 @@ fn the_owner_of_two_clones_revives_no_key_and_gives_no_stack_the_key_of_another(
     }
 }
 
+#[test]
+fn stacks_without_volumes_come_back_after_down_and_pull_beside_each_other() {
+    let story = "stateless production staging; down production 0; down staging 0; down production 4";
+    if let Some(failure) = play::<Clones>(&story.parse().unwrap()) {
+        panic!("{}", failure.report());
+    }
+}
+
 /// The seeds of CI. They shrink nothing, because that takes longer than a test may.
 mod with_compose {
     use super::*;

@@ -151,6 +151,18 @@ fn replaced_keys_outlive_a_stack_without_volumes() {
 }
 
 #[test]
+fn a_secret_that_is_set_while_its_stack_is_down_outlasts_the_next_deploys() {
+    let with_volume = WITH_SECRET.replace("secrets: [key]", "secrets: [key], volumes: ['data:/data']");
+    let mut owner = after_two_releases(&format!("{with_volume}\nvolumes: {{data: }}"));
+    owner.down();
+    rotate_secret(&mut owner);
+    for _ in 0..2 {
+        owner.deploy();
+        assert_eq!(owner.value("web", "key"), NEW);
+    }
+}
+
+#[test]
 fn unsetting_a_variable_brings_no_replaced_key_back() {
     for secret in [false, true] {
         let mut owner = after_two_releases(WEB);

@@ -202,6 +202,10 @@ fn down(owner: &mut Clones, stage: Stage, choice: usize) -> Verdict {
     if owner.deploy(stage, Flags::Usual, if is_secret_lost { &[SECRET] } else { &[] })? {
         return Ok(());
     }
+    if place == Some(Place::Secret) {
+        // The stack was gone, so the new secret belongs to none. skep advises to remove it.
+        owner.world.run(&format!("docker secret rm {}_{SECRET}", stage.stack()))?;
+    }
     owner.catch_up(stage)
 }
 

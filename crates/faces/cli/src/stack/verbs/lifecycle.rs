@@ -117,10 +117,10 @@ pub(super) async fn restart(
 }
 
 pub(super) async fn pull(api: &Api, stack: &str, named: Services) -> anyhow::Result<()> {
-    let is_of_folder = || crate::names::stack_of_folder().is_some_and(|own| own == stack);
+    let is_in_project = || crate::names::stack_of_folder().is_some();
     let text = match request(api, stack, "pull", &named, &[]).await.map(|newer| newer.join(", ")) {
         // Makers prescribe `pull` before the first `up`, and after `down`.
-        Err(error) if error.to_string().contains(&format!("stack {stack} not found")) && is_of_folder() => {
+        Err(error) if error.to_string().contains(&format!("stack {stack} not found")) && is_in_project() => {
             format!("{stack} is not deployed. `skep deploy` takes the newest image of each tag.")
         }
         Err(error) => return Err(error),

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::containers::secret::SecretBytes;
+use skep_model::STACK_LABEL;
+use skep_model::containers::secret::{SecretBytes, VersionOrigin};
 use skep_model::deploys::automation::cron::is_one_off;
 use skep_model::deploys::stack::keys::{ReplacedKeys, digest, key_in, key_in_line};
 use skep_model::deploys::stack::project::StackProject;
@@ -67,6 +68,18 @@ fn keys<'a>(view: &'a View, content: &'a Content) -> BTreeMap<String, &'a [u8]> 
     secrets.chain(passwords).collect()
 }
 
+/// Returns the stack's secrets that a person has set while no service had them, as after `skep down`. No revision
+/// records such a change.
+fn set_unused<'a>(present: &Present<'a>) -> impl Iterator<Item = (String, &'a [u8])> {
+    let (view, stack) = (present.view, present.name);
+    let set_directly = view.secrets().filter(move |secret| {
+        matches!(secret.version.as_ref().map(|version| version.origin), Some(VersionOrigin::Direct { .. }))
+            && secret.labels.get(STACK_LABEL).is_some_and(|own| own == stack)
+            && view.secret_versions(secret.plain_name()).first().is_some_and(|in_use| in_use.id == secret.id)
+    });
+    set_directly.map(|secret| (secret.plain_name().to_owned(), secret.data.0.as_slice()))
+}
+
 /// Returns the keys that the stack has run with, that another key has followed at their place, and that have not
 /// returned since.
 fn replaced(present: &Present<'_>) -> ReplacedKeys {
@@ -77,7 +90,7 @@ fn replaced(present: &Present<'_>) -> ReplacedKeys {
     // A deploy under way may still fail, and has then replaced nothing.
     let by_hand = present.is_edited().then_some(&*base);
     let mut newest = BTreeMap::new();
-    for (place, value) in contents.chain(by_hand).flat_map(|content| keys(view, content)) {
+    for (place, value) in contents.chain(by_hand).flat_map(|content| keys(view, content)).chain(set_unused(present)) {
         let new = digest(&place, value);
         record.add(newest.insert(place, new.clone()).filter(|old| *old != new));
     }

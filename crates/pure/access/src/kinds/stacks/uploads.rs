@@ -102,14 +102,14 @@ impl<'a> Uploads<'a> {
     }
 
     fn check_is_own(&self, noun: &str, name: &str, labels: &Labels) -> Result<()> {
-        let owner = match labels.get(STACK_LABEL) {
+        let (owner, last_resort) = match labels.get(STACK_LABEL) {
             Some(stack) if stack == self.present.name => return Ok(()),
-            Some(stack) => format!("the stack {stack}"),
-            None => "no stack".to_owned(),
+            Some(stack) => (format!("the stack {stack}"), String::new()),
+            None => ("no stack".to_owned(), format!(". If nothing needs it, run `docker {noun} rm {name}`")),
         };
         Err(conflict(format!(
             "the {noun} {name} exists and belongs to {owner}: declare it with `external: true` to use it, or give \
-             yours another name"
+             yours another name{last_resort}"
         )))
     }
 

@@ -104,14 +104,16 @@ impl Target<'_> {
         let twins = self.known.other_projects.iter().filter(|(_, other)| !self.known.is_deployed && is_twin(other));
         let twins = Vec::from_iter(twins.map(|(name, _)| name.as_str()));
         let names = twins.join(", ");
+        // `skep down` removes a stack without volumes, and `skep up` must bring it back.
+        let has_had_name = self.known.project.as_ref().is_some_and(|known| self.is_project_of(known));
         match self.name_source {
             _ if twins.is_empty() => Ok(None),
-            NameSource::Folder => Err(format!(
+            NameSource::Folder if !has_had_name => Err(format!(
                 "this project is deployed as {names}, and its folder is called {stack}.{}\nTo create a second stack, with \
                  empty volumes:   skep deploy -p {stack}",
                 String::from_iter(twins.iter().map(|twin| format!("\nTo update {twin}:   skep deploy -p {twin}")))
             )),
-            NameSource::File | NameSource::Command => {
+            NameSource::Folder | NameSource::File | NameSource::Command => {
                 Ok(Some(format!("{stack} is a new stack with empty volumes. This project also runs as {names}")))
             }
         }
@@ -186,6 +188,9 @@ mod tests {
         let refusal = target(NameSource::Folder, &own, &known).check_deploy(None).unwrap_err();
         assert!(refusal.contains("-p store") && refusal.contains("-p shop") && !refusal.contains("wiki"), "{refusal}");
         assert!(target(NameSource::File, &own, &known).check_deploy(None).unwrap().is_some());
+
+        let after_down = KnownStack { project: Some(own.clone()), ..known };
+        assert!(target(NameSource::Folder, &own, &after_down).check_deploy(None).is_ok());
     }
 
     #[test]
