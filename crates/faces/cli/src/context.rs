@@ -40,8 +40,17 @@ pub struct Daemon {
 pub(crate) struct SwarmChoice {
     /// The flag that names the swarm, such as `--context prod`.
     pub(crate) flag: String,
-    /// False if neither a flag nor a variable has named it, so that it is only the current one.
-    pub(crate) is_named: bool,
+    pub(crate) source: SwarmSource,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum SwarmSource {
+    /// A flag, or `SKEP_URL`, which a job of CI sets with its token.
+    Command,
+    /// `DOCKER_HOST` or `DOCKER_CONTEXT`, which may be left over from other work in the shell.
+    Variable,
+    #[default]
+    Current,
 }
 
 /// docker's `config.json`.
@@ -214,7 +223,13 @@ impl Daemon {
     /// Returns the flag that leads to this daemon, and whether the user has chosen it for this command.
     pub(crate) fn choice(&self) -> anyhow::Result<SwarmChoice> {
         let named = self.context.clone().or(variable("DOCKER_CONTEXT"));
-        let is_named = named.is_some() || self.address().is_some();
+        let source = if self.context.is_some() || self.host.is_some() || variable("SKEP_URL").is_some() {
+            SwarmSource::Command
+        } else if named.is_some() || self.address().is_some() {
+            SwarmSource::Variable
+        } else {
+            SwarmSource::Current
+        };
         let flag = match self.address().filter(|_| self.context.is_none()) {
             Some(address) => format!("--host {address}"),
             None => {
@@ -222,7 +237,7 @@ impl Daemon {
                 format!("--context {}", name.filter(|name| !name.is_empty()).as_deref().unwrap_or("default"))
             }
         };
-        Ok(SwarmChoice { flag, is_named })
+        Ok(SwarmChoice { flag, source })
     }
 
     fn address(&self) -> Option<String> {

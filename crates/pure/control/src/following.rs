@@ -8,7 +8,7 @@ use skep_model::Timestamp;
 use skep_model::deploys::stack::forge::CiHold;
 use skep_model::deploys::stack::git::{CommitFiles, GitSource, GitStatus};
 use skep_model::deploys::stack::previews::Preview;
-use skep_model::deploys::stack::{Origin, Stack};
+use skep_model::deploys::stack::{Origin, Revision, Stack};
 use skep_store::View;
 
 /// Least time between two looks at one branch, however often its webhook is called.
@@ -21,9 +21,13 @@ const LONGEST_BACKOFF: Duration = Duration::from_mins(15);
 const MAX_REASON: usize = 600;
 
 /// Returns the time of the next look at each followed branch. `looked` has the ends of this leader's last looks, so a
-/// new leader looks at once. A stack that is being removed is left out.
+/// new leader looks at once. A stack that is being removed is left out. So is one whose variables are being changed,
+/// because a commit would take that deploy over before its person has seen the result.
 pub fn schedule<'a>(view: &'a View, looked: &BTreeMap<String, Timestamp>, now: Timestamp) -> Vec<(&'a str, Timestamp)> {
-    let times = view.all::<GitSource>().filter(|source| followed(view, source.name).is_some()).map(|source| {
+    let changes_variables =
+        |stack: &str| view.coming_revision(stack).is_some_and(|it| matches!(it.origin, Origin::Variables { .. }));
+    let is_ready = |stack: &str| followed(view, stack).is_some() && !changes_variables(stack);
+    let times = view.all::<GitSource>().filter(|source| is_ready(source.name)).map(|source| {
         let pause = if source.status.is_asked {
             MIN_PAUSE
         } else if source.status.hold.is_some() {
@@ -101,8 +105,12 @@ impl Backoff {
 ///
 /// Only a new commit causes a deploy. So a rollback, or a deploy by hand, holds until the next commit.
 pub fn settle(view: &View, stack: &str, head: &str) -> Option<Look> {
-    if view.get::<GitSource>(stack)?.status.commit == head {
-        return Some(Look::Unchanged);
+    let tried = view.get::<GitSource>(stack)?.status;
+    if tried.commit == head {
+        // A person may have deployed a refused commit.
+        let is_head = |revision: &&Revision| matches!(&revision.origin, Origin::Git { commit, .. } if commit == head);
+        let is_mended = !tried.refusal.is_empty() && view.last_good(stack).filter(is_head).is_some();
+        return Some(if is_mended { Look::Accepted { commit: head.to_owned(), files: None } } else { Look::Unchanged });
     }
     let status = view.get::<Stack>(stack)?.status;
     let revisions = view.revisions(stack);
@@ -240,6 +248,14 @@ mod tests {
         );
         assert!(matches!(look(&["a", "B", "c"], "c", "B"), Some(Look::Refused { .. })));
         assert_eq!(look(&["a", "B", "c"], "c", "a"), None, "the branch was reset to a good commit");
+    }
+
+    #[test]
+    fn a_refusal_ends_when_a_person_has_deployed_that_commit() {
+        let refused = GitStatus { commit: "b".into(), refusal: "x".into(), ..GitStatus::default() };
+        let look = |revisions: &[&str]| settle(store(revisions, refused.clone()).read(), "shop", "b");
+        assert_eq!(look(&["a"]), Some(Look::Unchanged));
+        assert_eq!(look(&["a", "b"]), Some(Look::Accepted { commit: "b".into(), files: None }));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use skep_access::{Deployment, origin_of_change, stack_basis};
 use skep_compose::Problem;
+use skep_model::deploys::stack::git::GitSource;
 use skep_model::deploys::stack::variables::{VariableChange, Variables};
 use skep_store::View;
 use skep_translate::{Bundle, check_change, monitor_of};
@@ -48,7 +49,12 @@ pub fn change_variables(
     };
     let new = load_with(&wanted, after)?;
     let old = load_with(&running, before)?;
-    warnings.extend(new.warnings.iter().filter(|warning| !old.warnings.contains(warning)).map(Problem::to_string));
+    match view.get::<GitSource>(stack).filter(|source| !source.status.refusal.is_empty()) {
+        // The variable is probably meant for that commit, whose files are not the ones that were loaded.
+        Some(source) => warnings.push(format!("the refused commit {:.7} is tried again", source.status.commit)),
+        None => warnings
+            .extend(new.warnings.iter().filter(|warning| !old.warnings.contains(warning)).map(Problem::to_string)),
+    }
     warnings.extend(used_by_failed_edit(view, stack, change));
     let deployment = Deployment {
         with_old_variables: Some(old.requested),

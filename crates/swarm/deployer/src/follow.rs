@@ -297,7 +297,8 @@ async fn newer_commit(deployer: &Deployer, stack: &str, source: &GitSource, mut 
 
 /// Blames the commit, unless the swarm or a registry was at fault, or its image has not been pushed yet.
 fn refusal(commit: String, error: &NodeError) -> Look {
-    let reason = first_line(error);
+    // The status says itself that the commit was not deployed.
+    let reason = first_line(error).trim_start_matches("nothing was deployed, because ").to_owned();
     if matches!(error, NodeError::MissingImage(_))
         || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Internal)
     {

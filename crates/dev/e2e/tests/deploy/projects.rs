@@ -79,6 +79,13 @@ fn staging_keeps_its_env_file_and_production_takes_its_image() {
     let replicas = "docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' shop_web staging_web";
     assert_eq!(shell.sh(replicas).ok(), "1\n2");
     has(&shop.exits(1, &format!("{DEPLOY} -p staging")), &["staging.env is not here", "API_KEY"]);
+    shop.edit("compose.yaml", "env_file: .env", "env_file: .env, environment: ['API_KEY=${API_KEY:?}']");
+    has(&shop.exits(1, &format!("{DEPLOY} -p staging")), &["required variable API_KEY", "staging.env is not here"]);
+    shop.exits(0, &format!("skep env set -p staging API_KEY=stored-key; {DEPLOY} -p staging"));
+    assert_eq!(staging.inside("web", "echo $API_KEY").lines().next(), Some("stored-key"));
+
+    shop.write(".dockerignore", ".git");
+    has(&shop.exits(2, &format!("{DEPLOY} -p staging --dry-run")), &["no other stack can take its image"]);
 }
 
 #[test]
@@ -95,6 +102,20 @@ fn a_committed_dot_env_reaches_no_stack_from_git_that_has_its_own_env_file() {
     shop.edit("compose.yaml", "RELEASE=1", "RELEASE=2");
     commit(&shop, "Second");
     shell.soon("docker exec staging_web.1 sh -c 'echo $RELEASE $SITE [$PAYMENT_KEY]'", "2 staging []");
+}
+
+#[test]
+fn a_commit_that_lacks_a_password_is_deployed_when_that_is_set() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let shop = Project::new(&shell, "shop", &compose("environment: [RELEASE=1]"));
+    commit(&shop, "First");
+    shop.exits(0, &format!("{DEPLOY} -p shop --git {}#main --watch --interval 1s", serve(&shop)));
+    shop.edit("compose.yaml", "RELEASE=1", "RELEASE=2, 'SMTP_PASSWORD=${SMTP_PASSWORD}'");
+    commit(&shop, "Second");
+    shell.soon("skep stack ls 2>&1", "was not deployed: a password would be empty");
+    has(&shop.exits(0, "skep env set SMTP_PASSWORD=for-mail"), &["is tried again"]);
+    shell.soon("docker exec shop_web.1 sh -c 'echo $RELEASE $SMTP_PASSWORD'", "2 for-mail");
+    assert!(!shop.exits(0, "skep stack ls").contains("not deployed"));
 }
 
 #[test]
@@ -142,6 +163,8 @@ fn a_rehearsal_is_sealed_has_no_removed_token_and_gets_no_deploy_by_chance() {
         let refusal = shop.exits(1, &format!("unset DOCKER_HOST; docker context use two; {command}"));
         has(&refusal, &["--context one", "--context two"]);
     }
+    let left_over = format!("docker context use default; export DOCKER_HOST=$HOST2; {DEPLOY}");
+    has(&shop.exits(1, &left_over), &["--context one", "--host unix://"]);
     shell.sh("DOCKER_HOST=$HOST2 skep backup end-rehearsal --yes").ok();
     shell.soon(&call(2), "reached");
 }

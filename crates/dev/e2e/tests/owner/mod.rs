@@ -129,8 +129,9 @@ fn the_owner_of_two_clones_revives_no_key_and_gives_no_stack_the_key_of_another(
 }
 
 #[test]
-fn stacks_without_volumes_come_back_after_down_and_pull_beside_each_other() {
-    let story = "stateless production staging; down production 0; down staging 0; down production 4";
+fn stacks_without_volumes_come_back_after_down_and_revive_no_key() {
+    let story = "stateless production staging; down production 0; down staging 0; down production 5; \
+                 release-unpulled production 2; mislay-env-file staging 2; down staging 2; unset-key staging 2";
     if let Some(failure) = play::<Clones>(&story.parse().unwrap()) {
         panic!("{}", failure.report());
     }

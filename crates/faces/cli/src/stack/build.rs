@@ -2,6 +2,7 @@
 //! daemon, so no registry is needed.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, bail};
 
@@ -133,7 +134,7 @@ pub(super) async fn build_all(
     };
     let mut work = translation.builds_by_host(hosts);
     if bundle.project.is_some() {
-        promote(api, translation, bundle, &mut work, Builds { are_run, pull }).await?;
+        promote(api, translation, bundle, &mut work, Builds { are_run, pull }, form).await?;
     }
     if !are_run {
         return Ok(());
@@ -157,11 +158,22 @@ async fn promote(
     bundle: &mut Bundle,
     work: &mut Vec<(BuildHost, Vec<Build>)>,
     builds: Builds,
+    form: Form,
 ) -> anyhow::Result<()> {
+    const SENDS_ENV_FILE: &str = "The build gets this stack's env file, so no other stack can take its image. \
+        List .env and the other env files in .dockerignore.";
     let commit = bundle.commit.as_ref().map_or("", |commit| &commit.hash);
     let describe = |build: &Build| upload_of(build).map(|upload| (build.clone(), upload));
-    let read = |parts: &[(String, UploadPart)]| context::sources(parts).map_err(|error| error.to_string());
+    let sends_env_file = AtomicBool::new(false);
+    let read = |parts: &[(String, UploadPart)]| {
+        let sources = context::sources(parts).map_err(|error| error.to_string())?;
+        sends_env_file.fetch_or(sources.contains_key(b"context/.env".as_slice()), Ordering::Relaxed);
+        Ok(sources)
+    };
     let digests = translation.digests_of_builds(work, commit, &describe, &read);
+    if sends_env_file.load(Ordering::Relaxed) && !bundle.env_files.is_empty() && form != Form::Quiet {
+        to_stderr(&[Line::text(SENDS_ENV_FILE)]);
+    }
     let route = format!("{}/promotions{}", super::path(&bundle.name), if builds.are_run { "" } else { "?plan=1" });
     let promotions = decode(&api.post(&route, &translation.wanted_images(&digests, builds.pull)).await?)?;
     bundle.set_build_inputs(digests, &promotions, work);

@@ -10,7 +10,7 @@ use skep_model::monitoring::overview::StackRow;
 use super::folder::Folder;
 use crate::api::Api;
 use crate::complete;
-use crate::context::Daemon;
+use crate::context::{Daemon, SwarmSource};
 use crate::disk::{self, Disk};
 use crate::names::name_of_project;
 use crate::system::to_slashes;
@@ -51,7 +51,7 @@ impl StackChoice {
 
     /// Refuses a change of a stack or on a swarm that is only guessed, and is not that of this folder's last deploy.
     pub(super) async fn check_change(&self, api: &Api) -> anyhow::Result<()> {
-        if self.project_name.is_some() && api.swarm.is_named {
+        if self.project_name.is_some() && api.swarm.source != SwarmSource::Current {
             return Ok(());
         }
         let options = Options { name: self.project_name.clone(), ..self.options()? };

@@ -9,6 +9,7 @@ use skep_model::deploys::stack::target::{KnownStack, NameSource, Target};
 
 use super::last_deploys::{LastDeploy, LastDeploys};
 use crate::api::{Api, lacks_route, refusal};
+use crate::context::SwarmSource;
 use crate::disk::Disk;
 use crate::disk::repository::Repository;
 use crate::known_swarms::variable;
@@ -66,26 +67,32 @@ impl Folder {
 
     /// Checks a command that changes the stack without reading the project, such as `skep down`.
     pub(super) fn check_change(&self, api: &Api) -> anyhow::Result<()> {
-        let checked = self.check_swarm(api).and_then(|()| self.with_target(|target| target.check_change()));
+        let is_meant = api.swarm.source != SwarmSource::Current;
+        let checked = self.check_swarm(api, is_meant).and_then(|()| self.with_target(|target| target.check_change()));
         checked.map_err(|reason| anyhow!("nothing was changed, because {reason}"))
     }
 
     /// Returns a warning, if there is one. `env_files` are the absolute paths of `--env-file`.
     pub(super) fn check_deploy(&self, api: &Api, env_files: &[String]) -> anyhow::Result<Option<String>> {
         let given = (!env_files.is_empty()).then(|| self.relative(env_files));
-        match self.check_swarm(api).and_then(|()| self.with_target(|target| target.check_deploy(given.as_deref()))) {
+        let is_meant = match api.swarm.source {
+            SwarmSource::Command => true,
+            // A script may deploy to several swarms in turn.
+            SwarmSource::Variable => self.last_deploy().is_some(),
+            SwarmSource::Current => false,
+        };
+        let check_stack = |()| self.with_target(|target| target.check_deploy(given.as_deref()));
+        match self.check_swarm(api, is_meant).and_then(check_stack) {
             Ok(warning) => Ok(warning),
             Err(reason) => bail!("nothing was deployed, because {reason}"),
         }
     }
 
-    fn check_swarm(&self, api: &Api) -> Result<(), String> {
+    fn check_swarm(&self, api: &Api, is_meant: bool) -> Result<(), String> {
         let stack = &self.location.name;
         match self.last_deploys.of_stack(stack).next() {
             // A swarm that was made again under its old name is meant.
-            Some(last)
-                if !api.swarm.is_named && last.swarm != self.known.swarm && last.swarm_flag != api.swarm.flag =>
-            {
+            Some(last) if !is_meant && last.swarm != self.known.swarm && last.swarm_flag != api.swarm.flag => {
                 Err(format!(
                     "this folder last deployed {stack} to another swarm than the current one.\nFor the swarm of that \
                      deploy, add:   {}\nFor the current swarm, add:          {}",

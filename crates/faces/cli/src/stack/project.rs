@@ -1,6 +1,7 @@
 //! Reads the Compose project in a folder. It also applies the variables, the env files and the Compose profiles that
 //! the swarm has stored for the project's stack.
 
+use anyhow::anyhow;
 use skep_api::stack::RevisionFiles;
 use skep_compose::{Files, Options};
 use skep_model::deploys::stack::project::StackProject;
@@ -61,11 +62,20 @@ impl Project {
             }
         }
         request.options.name = preview.or(request.options.name);
-        // The whole load has the better message for a project without a name.
-        if let Ok(stack) = skep_compose::project_name(disk, &request.options) {
+        // The whole load has the better message for a project without a name. A remembered env file may be missing.
+        let known_name = request.options.name.clone().filter(|_| folder.is_some());
+        if let Some(stack) = known_name.or_else(|| skep_compose::project_name(disk, &request.options).ok()) {
             (request.stack_variables, request.preview) = variables::of_stack(api, &stack).await?;
         }
-        let (mut bundle, mut translation) = skep_translate::collect(disk, &request)?;
+        let missing_file = folder.as_ref().filter(|_| request.lacks_env_files).map(|folder| {
+            let names = folder.relative(&env_files).join(", ");
+            format!("The stack's env file {names} is not here, so only the variables of `skep env` count.")
+        });
+        let (mut bundle, mut translation) =
+            skep_translate::collect(disk, &request).map_err(|problem| match &missing_file {
+                Some(cause) => anyhow!("{problem}\n{cause}"),
+                None => problem.into(),
+            })?;
         let mut remarks = Vec::new();
         if request.options.profiles.is_empty() && disk.variable("COMPOSE_PROFILES").is_none() {
             request.options.profiles = remembered_profiles(api, &translation.requested).await?;
@@ -84,11 +94,9 @@ impl Project {
             remarks.push(format!("In place of env files, the preview has the variables of `skep env`: {names}."));
         }
 
-        if let Some(folder) = folder.as_ref().filter(|_| request.lacks_env_files) {
+        if let Some(remark) = missing_file {
             translation.files.retain(|file| !env_files.contains(&bundle.path_of(file)));
-            let names = folder.relative(&env_files).join(", ");
-            remarks
-                .push(format!("The stack's env file {names} is not here, so only the variables of `skep env` count."));
+            remarks.push(remark);
         }
         remarks.insert(0, format!("Read {}.", translation.files.join(", ")));
         let mut project = Self { bundle, translation, remarks, memory: None };
@@ -111,13 +119,19 @@ impl Project {
         }
         let (values, env_files) = (self.translation.digests_of_values(), folder.relative(env_files));
         self.bundle.edited = folder.last_deploy().map(|last| last.edited(&values));
-        let deploy = LastDeploy {
+        let mut deploy = LastDeploy {
             stack: self.bundle.name.clone(),
-            swarm: folder.known.swarm,
+            swarm: folder.known.swarm.clone(),
             swarm_flag: api.swarm.flag.clone(),
-            env_files: if self.bundle.lacks_env_files { Vec::new() } else { env_files.clone() },
+            env_files: env_files.clone(),
             values,
         };
+        // The values of a file that comes back are no edits.
+        if self.bundle.lacks_env_files {
+            let last = folder.last_deploy().cloned().unwrap_or_default();
+            deploy.values = last.values.into_iter().chain(deploy.values).collect();
+            deploy.env_files = last.env_files;
+        }
         self.bundle.project = Some(StackProject { env_files, ..folder.project });
         self.memory = Some((folder.last_deploys, deploy));
     }

@@ -125,6 +125,9 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
         .changes
         .extend(chores::edit_pulled(&present, |pulled| pulled.retain(|name| !is_released(name))));
     last.admitted.batch.changes.extend(beside);
+    if changes_variables {
+        last.admitted.batch.changes.extend(variables::retry_refused_commit(request.view, present.name));
+    }
     last.admitted.batch.changes.extend(projects::remember(request.view, requested));
     effects.is_tried = last.admitted.revisions().any(|revision| revision.is_tried);
     warnings.append(&mut last.admitted.reply.warnings);
@@ -164,7 +167,7 @@ fn assemble<'a>(
     effects.remarks.extend(requested.remarks.iter().chain(&uploads.remarks).cloned());
     effects
         .remarks
-        .extend(requested.rebuilds.iter().map(|name| format!("{name} has new sources, and gets a new image.")));
+        .extend(requested.rebuilds.iter().map(|name| format!("{name} has new sources, so its image changes.")));
     effects.rebuilds.clone_from(&requested.rebuilds);
     let scaled = selection::scale(deployment, &mut content)?;
     order::choose(requested, &mut content);

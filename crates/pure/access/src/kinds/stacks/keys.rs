@@ -89,23 +89,35 @@ fn replaced(present: &Present<'_>) -> ReplacedKeys {
     let contents = view.good_revisions(present.name).into_iter().map(|revision| &revision.content);
     // A deploy under way may still fail, and has then replaced nothing.
     let by_hand = present.is_edited().then_some(&*base);
-    let mut newest = BTreeMap::new();
+    let mut newest = std::mem::take(&mut record.last);
     for (place, value) in contents.chain(by_hand).flat_map(|content| keys(view, content)).chain(set_unused(present)) {
         let new = digest(&place, value);
         record.add(newest.insert(place, new.clone()).filter(|old| *old != new));
     }
-    let newest = BTreeSet::from_iter(newest.into_values());
-    record.digests.retain(|digest| !newest.contains(digest));
-    record
+    let present_keys = BTreeSet::from_iter(newest.values());
+    record.digests.retain(|digest| !present_keys.contains(digest));
+    ReplacedKeys { last: newest, ..record }
 }
 
 /// Stores the replaced keys, so that they are known when the revisions or the stack are gone.
 pub(super) fn remember(present: &Present<'_>) -> Option<Change> {
+    let mut record = replaced(present);
+    if present.good.is_some() {
+        record.last.clear();
+    }
+    storing(present, record)
+}
+
+/// Also stores the present keys of a stack that is being deleted, because its next deploy may replace them.
+pub(super) fn remember_all(present: &Present<'_>) -> Option<Change> {
+    storing(present, replaced(present))
+}
+
+fn storing(present: &Present<'_>, record: ReplacedKeys) -> Option<Change> {
     let (view, name) = (present.view, present.name);
     let has_project = view.get::<StackProject>(name).is_some();
     let owner = if has_project { ResourceKey::of::<StackProject>(name) } else { ResourceKey::of::<Stack>(name) };
-    let record = replaced(present);
-    let is_needed = !record.digests.is_empty() || view.get::<ReplacedKeys>(name).is_some();
+    let is_needed = record != ReplacedKeys::default() || view.get::<ReplacedKeys>(name).is_some();
     (is_needed && view.format() >= Format::FIFTH)
         .then(|| view.put(Resource::new(name, record).owned_by(Some(Owner::Resource(owner)))))
 }

@@ -68,5 +68,8 @@ pub fn forget_stack(view: &View, name: &str) -> Vec<Change> {
     let variables =
         Some(view.stack_variables(name)).filter(|all| !all.is_empty() && view.get::<Preview>(name).is_none());
     let kept = variables.and_then(|variables| super::kept_variables::keep_variables(view, name, variables));
-    kept.into_iter().chain(super::keys::remember(&Present::of(view, name))).chain(view.delete::<Stack>(name)).collect()
+    kept.into_iter()
+        .chain(super::keys::remember_all(&Present::of(view, name)))
+        .chain(view.delete::<Stack>(name))
+        .collect()
 }

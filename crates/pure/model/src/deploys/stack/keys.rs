@@ -1,6 +1,8 @@
 //! A stack's *keys* are its secrets and the passwords in its variables. The stack remembers the keys that a person has
 //! replaced, so that an old copy of the project does not bring them back (ADR 0051).
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -23,6 +25,8 @@ const MAX_KEYS: usize = 1000;
 pub struct ReplacedKeys {
     /// Results of [`digest`], the oldest first.
     pub digests: Vec<String>,
+    /// Digests of the keys with which the stack last ran, by place, while it has no revision that tells them.
+    pub last: BTreeMap<String, String>,
 }
 
 impl ReplacedKeys {
