@@ -97,9 +97,9 @@ pub(crate) struct HostArgs {
     /// The original swarm is off, so this one may back up, run schedules and send alerts [default: a rehearsal]
     #[arg(long)]
     production: bool,
-    /// Replace the swarm of which this host is the only manager
-    #[arg(long, value_name = "NAME", value_parser = ["swarm"])]
-    give_up: Option<String>,
+    /// Give up the swarm of which this host is the only manager, or the keys that are newer than the backup
+    #[arg(long, value_name = "NAME", value_parser = ["swarm", "keys"])]
+    give_up: Vec<String>,
     /// An earlier form of --give-up swarm
     #[arg(long, hide = true)]
     force: bool,
@@ -128,7 +128,8 @@ impl HostArgs {
             listen_addr: self.listen_addr.unwrap_or_default(),
             advertise_addr: self.advertise_addr.unwrap_or_default(),
             data_path_addr: self.data_path_addr.unwrap_or_default(),
-            force: self.force || self.give_up.is_some(),
+            force: self.force || self.give_up.iter().any(|name| name == "swarm"),
+            old_keys: self.give_up.iter().any(|name| name == "keys"),
             production: self.production,
             ..RestoreSwarmRequest::default()
         })
@@ -137,7 +138,8 @@ impl HostArgs {
 
 pub(crate) const RECOVERY: &str = "/skep/recovery";
 pub(crate) const REHEARSAL: &str = "This swarm is a REHEARSAL: it makes no backup, runs no schedule, follows no branch, \
-    sends no alert and orders no certificate. If the original swarm is off, run `skep backup end-rehearsal`.";
+    sends no alert and orders no certificate, and its tasks cannot connect outward. If the original swarm is off, run \
+    `skep backup end-rehearsal`.";
 
 /// Key with which a backup was encrypted.
 #[derive(Args)]
@@ -171,7 +173,7 @@ pub(crate) async fn run(mut daemon: Daemon, command: BackupCommand) -> anyhow::R
                 host: HostArgs { production, give_up, force, listen_addr, advertise_addr, data_path_addr },
                 ..
             } = *arguments;
-            let force = force || give_up.is_some();
+            let force = force || give_up.iter().any(|name| name == "swarm");
             let query =
                 [("listenAddr", listen_addr), ("advertiseAddr", advertise_addr), ("dataPathAddr", data_path_addr)];
             let given = query.iter().filter_map(|(name, value)| Some(format!("&{name}={}", value.as_ref()?)));

@@ -158,6 +158,9 @@ pub struct RestoreSwarmRequest {
     /// The original swarm is off. Without this the restored one is a rehearsal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub production: bool,
+    /// Lets an older snapshot bring back the keys that were removed or replaced after it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub old_keys: bool,
 }
 
 /// The answer to a request for a recovery.

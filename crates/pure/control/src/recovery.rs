@@ -2,6 +2,7 @@
 //! starts (ADR 0043).
 
 mod access;
+mod old_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -85,6 +86,11 @@ impl Source {
             snapshots.filter(|it| !it.is_from_future(now)).map(|it| it.moment).fold(now, Timestamp::max)
         })
     }
+}
+
+/// Returns a sentence about the keys that the restore would bring back, if the user has chosen an older backup.
+pub fn revived_keys(old: &View, restorer: &Restorer) -> Option<String> {
+    old_keys::describe(old, restorer.source.as_ref()?.newest.as_ref()?)
 }
 
 /// The new state, and the plan for the user.

@@ -170,6 +170,8 @@ pub struct RestoreRequest {
     pub key: crate::BackupKey,
     /// The original swarm is off. Otherwise the restored one is a rehearsal.
     pub is_production: bool,
+    /// An older backup may bring back keys that were removed or replaced after it.
+    pub takes_old_keys: bool,
     /// Only make the plan.
     pub is_dry_run: bool,
 }

@@ -66,7 +66,9 @@ fn the_second_target_gets_backups_and_brings_the_swarm_back_while_the_first_is_g
 fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
     let Some(swarm) = production() else { return };
     swarm.sh("skep backup target set $PWD/target --keep last=9; skep token create leaver --role admin").ok();
-    swarm.sh("skep token create ci --role admin").ok();
+    swarm
+        .sh("skep token create ci --role admin; for name in leaked kept; do echo 1 | skep secret set $name; done")
+        .ok();
     swarm.says("mkdir second; skep backup target set --second $PWD/second >emptied", "no key of its own to print");
     swarm.says("skep backup target inspect", "The second target:");
     swarm.sh("skep backup now").ok();
@@ -74,7 +76,7 @@ fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
     swarm.await_upkeep("data");
     let plan = swarm.sh("skep backup restore data").fails("--yes");
     assert!(!plan.contains("NEWER"), "the second target has the same backup: {plan}");
-    swarm.sh("skep token rm leaver; cp key old").ok();
+    swarm.sh("skep token rm leaver; skep secret rm leaked; cp key old").ok();
     for _ in 0..2 {
         swarm.says(
             "skep backup now --detach; skep backup target change-key >new && mv new key",
@@ -96,10 +98,9 @@ fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
     swarm.says(&format!("{earlier} --dry-run"), "These tokens work, as at the time of the backup: ci (admin).");
     swarm.says(&format!("{earlier} --dry-run"), "after the backup, and do not come back: leaver.");
     swarm.says(&format!("{earlier} --dry-run"), "the join tokens are the backup's");
-    swarm.says(
-        &format!("{earlier} --advertise-addr $NODE2 --production --force; docker exec db.1 cat /data/rows"),
-        "monday",
-    );
+    let earlier = format!("{earlier} --advertise-addr $NODE2 --production --force");
+    swarm.sh(&earlier).fails("removed or replaced after it: leaked. With `--give-up keys`");
+    swarm.says(&format!("{earlier} --give-up keys; docker exec db.1 cat /data/rows"), "monday");
     let tokens = swarm.sh("DOCKER_HOST=$HOST2 skep token ls").ok();
     assert!(tokens.contains("ci") && !tokens.contains("leaver"), "an older backup revives no token: {tokens}");
     swarm.sh("DOCKER_HOST=$HOST2 skep backup now").ok();

@@ -82,7 +82,7 @@ fn staging_keeps_its_env_file_and_production_takes_its_image() {
     shop.edit("compose.yaml", "env_file: .env", "env_file: .env, environment: ['API_KEY=${API_KEY:?}']");
     has(&shop.exits(1, &format!("{DEPLOY} -p staging")), &["required variable API_KEY", "staging.env is not here"]);
     shop.exits(0, &format!("skep env set -p staging API_KEY=stored-key; {DEPLOY} -p staging"));
-    assert_eq!(staging.inside("web", "echo $API_KEY").lines().next(), Some("stored-key"));
+    assert_eq!(shell.sh("docker exec staging_web.1 sh -c 'echo $API_KEY'").ok(), "stored-key");
 
     shop.write(".dockerignore", ".git");
     has(&shop.exits(2, &format!("{DEPLOY} -p staging --dry-run")), &["no other stack can take its image"]);

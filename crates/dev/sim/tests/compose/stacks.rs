@@ -64,6 +64,18 @@ fn after_down_a_new_image_waits_for_a_backup_and_a_failure_returns_to_the_last_r
 }
 
 #[test]
+fn the_history_takes_the_new_networks_after_down_for_no_change() {
+    let mut owner = deployed(&APP.replace("services:\n", "services:\n  cache: {image: cache}\n"));
+    for tag in [2, 3] {
+        owner.save(".env", &format!("IMAGE=app:{tag}"));
+        owner.deploy();
+        owner.down();
+    }
+    let history = skep_monitor::stacks::history(owner.swarm.view(), STACK);
+    assert!(history[1..].iter().all(|row| !row.changed.contains(&"shop_cache".to_owned())), "{history:?}");
+}
+
+#[test]
 fn after_down_the_guards_of_data_still_hold() {
     let mut owner = deployed(APP);
     owner.down();

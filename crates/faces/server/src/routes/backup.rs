@@ -92,6 +92,7 @@ async fn restore(State(state): State<ServerState>, query: Params, request: Reque
         force: query.flag("force"),
         key: key_of(&parts.headers)?,
         is_production: query.flag("production"),
+        takes_old_keys: false,
         is_dry_run: false,
     };
     let file = read_body(body).await?;
@@ -117,6 +118,7 @@ fn from_target(body: RestoreSwarmRequest, with_data: bool) -> Result<(RestoreReq
             force,
             key: BackupKey::default(),
             is_production: body.production,
+            takes_old_keys: body.old_keys,
             is_dry_run: false,
         },
         StateInTarget {

@@ -53,8 +53,12 @@ struct Revoked<'a> {
 
 impl<'a> Revoked<'a> {
     fn since(old: &'a View, restorer: &Restorer) -> Self {
-        let newest_backup = restorer.source.as_ref().and_then(|source| source.newest.as_ref());
-        let Some(later) = present_state(old, restorer).or(newest_backup) else { return Self::default() };
+        let later = match &restorer.source {
+            Some(source) => source.newest.as_ref(),
+            // A rehearsal is itself an old state.
+            None => present_state(old, restorer).filter(|present| !present.is_rehearsal()),
+        };
+        let Some(later) = later else { return Self::default() };
         let tokens = old.all::<Token>().filter(|then| {
             let now = later.get::<Token>(then.name);
             now.is_none_or(|now| now.spec.digest != then.spec.digest || now.spec.role != then.spec.role)

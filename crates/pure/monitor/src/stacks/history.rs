@@ -48,7 +48,7 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
             has_changes: commit.has_changes,
             outcome,
             current: current == Some(kept.number),
-            changed: changed(before, &kept.content),
+            changed: changed(&before.with_networks_of(&kept.content), &kept.content),
             has_files: !kept.source.files.is_empty(),
         });
         before = &kept.content;
@@ -76,7 +76,7 @@ pub fn diff(view: &View, name: &str, from: Option<u64>, to: Option<u64>) -> Resu
         Some(from) => &revision(view, name, from).ok_or(from)?.spec.content,
         None => &nothing,
     };
-    let mut services = skep_control::deploy_plan::compare(view, old, new);
+    let mut services = skep_control::deploy_plan::compare(view, &old.with_networks_of(new), new);
     services.retain(|service| service.action != PlannedAction::Keep);
     Ok((from.unwrap_or_default(), to, services))
 }

@@ -123,7 +123,7 @@ impl Node {
                 Ok(view) => Some(view),
                 // A damaged backup is a reason to choose an older one.
                 Err(error) => {
-                    notes.push(format!("Tokens and accounts that were removed since are not known: {error}."));
+                    notes.push(format!("Tokens, accounts and keys that were removed since are not known: {error}."));
                     None
                 }
             },

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use skep_cluster::ca::{CertificateFiles, NodeKey, Signer, parse_unlock_key};
 use skep_cluster::message::RemoteManager;
 use skep_cluster::{NodeError, Result};
-use skep_control::recovery::{Prepared, Restorer, Source, prepare};
+use skep_control::recovery::{Prepared, Restorer, Source, prepare, revived_keys};
 use skep_model::NodeId;
 use skep_model::data::volume::Marker;
 use skep_model::error::RpcCode;
@@ -78,7 +78,13 @@ impl Inner {
             source,
             now: crate::clock::now(),
         };
-        let Prepared { view, plan } = prepare(&view, &restorer, &mut rand::random::<u128>).map_err(NodeError::Store)?;
+        let revived = revived_keys(&view, &restorer);
+        if let Some(reason) = revived.as_ref().filter(|_| !request.takes_old_keys && !request.is_dry_run) {
+            return Err(NodeError::BadRequest(format!("nothing was changed. {reason}")));
+        }
+        let Prepared { view, mut plan } =
+            prepare(&view, &restorer, &mut rand::random::<u128>).map_err(NodeError::Store)?;
+        plan.extend(revived);
         if request.is_dry_run {
             return Ok((node_id, plan));
         }

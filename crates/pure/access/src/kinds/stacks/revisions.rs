@@ -124,15 +124,8 @@ pub(super) fn propose(
 /// Returns the last good revision of a stack that is taken down, with the networks that `content` has created in place
 /// of its own. A failure of the deploy can then return to it.
 fn with_new_networks(present: &Present<'_>, content: &Content) -> Option<Revision> {
-    let mut good = present.good.filter(|_| present.view.is_taken_down(present.name))?.clone();
-    let by_name = |name: &str| content.networks.iter().find(|(_, spec)| spec.name == name);
-    let renewed = good.content.networks.iter().filter_map(|(old_id, old)| {
-        let (id, spec) = by_name(&old.name)?;
-        Some((old_id.clone(), (id.clone(), spec.clone())))
-    });
-    let renewed = renewed.collect();
-    good.content.replace_networks(renewed);
-    Some(good)
+    let good = present.good.filter(|_| present.view.is_taken_down(present.name))?;
+    Some(Revision { content: good.content.with_networks_of(content), ..good.clone() })
 }
 
 pub(super) fn storing(present: &Present<'_>, mut revision: Revision) -> Result<Change> {

@@ -262,6 +262,19 @@ impl Content {
         self.networks.extend(renewed.into_values());
     }
 
+    /// Returns a copy with the networks of `other` in place of its own of the same names. `skep down` removes a stack's
+    /// networks, and the next deploy gives them new ids.
+    #[must_use]
+    pub fn with_networks_of(&self, other: &Self) -> Self {
+        let renewed = self.networks.iter().filter_map(|(old_id, old)| {
+            let (id, spec) = other.networks.iter().find(|(_, spec)| spec.name == old.name)?;
+            Some((old_id.clone(), (id.clone(), spec.clone())))
+        });
+        let mut content = self.clone();
+        content.replace_networks(renewed.collect());
+        content
+    }
+
     /// Whether another service waits for this one to complete.
     pub fn is_migration(&self, name: &str) -> bool {
         let mut gates = self.services.values().flat_map(|service| &service.gates);
