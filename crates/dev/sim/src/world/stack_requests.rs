@@ -227,7 +227,12 @@ impl StackAction {
     fn intent(&self, view: &View, number: u64) -> Result<Intent, String> {
         let author = number.to_string();
         Ok(match self {
-            Self::Deploy { release, .. } => Intent::Deploy(Box::new(Deployment::new(release.requested(), &author))),
+            Self::Deploy { release, is_undisturbed } => {
+                let mut requested = release.requested();
+                // A password that was replaced returns only by an edit of its file, and this release must run as it is.
+                requested.edited_secrets.extend(is_undisturbed.then(|| PASSWORD.to_owned()));
+                Intent::Deploy(Box::new(Deployment::new(requested, &author)))
+            }
             Self::RollBack => {
                 Intent::RollBackStack(StackRollback { stack: STACK.into(), author, ..Default::default() })
             }
