@@ -74,6 +74,15 @@ fn a_database_gets_only_the_passwords_that_a_deploy_has_changed_and_then_at_ever
 }
 
 #[test]
+fn a_database_that_began_with_an_empty_password_gets_its_first_real_one() {
+    let script = |swarm: &Swarm| on_host(swarm, "db").spec.container.labels.get(START_SCRIPT_LABEL).cloned();
+    let mut swarm = deployed(mariadb(""));
+    assert_eq!(script(&swarm), None);
+    assert_eq!(swarm.deploy(&compose(mariadb("first"))), Outcome::Deployed);
+    assert!(script(&swarm).is_some_and(|script| script.contains("due='MARIADB_PASSWORD'\n")));
+}
+
+#[test]
 fn a_database_gets_its_own_password_in_data_that_had_another() {
     let script =
         |swarm: &Swarm, service| on_host(swarm, service).spec.container.labels.get(START_SCRIPT_LABEL).cloned();

@@ -88,7 +88,8 @@ fn passwords(view: &View, task: &Task, history: &DataHistory) -> impl Iterator<I
         };
         let mut volumes = container.mounts.iter().filter(|it| it.kind == MountKind::Volume && !it.read_only);
         let has_changed = differs_from(&task.service_name, history) || volumes.any(|it| has_other_password(&it.source));
-        (!password.is_empty()).then_some((*variable, Password { digest, has_changed }))
+        // An empty password is never set. It is recorded, so that the first real one counts as a change.
+        Some((*variable, Password { digest, has_changed: has_changed && !password.is_empty() }))
     })
 }
 
