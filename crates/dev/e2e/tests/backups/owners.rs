@@ -84,6 +84,8 @@ fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
         );
     }
     swarm.sh("docker exec db.1 sh -c 'echo friday >/data/rows'; skep backup now").ok();
+    // Without a lock, restic would trip over the upkeep that follows the backup.
+    swarm.await_idle();
     swarm.restic("--no-lock --repo $PWD/target", "data", "check --read-data");
     swarm.says("skep backup target set $PWD/target >emptied", "the output's file is empty");
 
