@@ -31,15 +31,15 @@ pub(crate) struct Streams {
 /// Runs a command in the container at this path, and returns its exit code. Without an output it is only started.
 pub(crate) async fn exec(api: &Api, container: &str, mut config: ExecCreate) -> anyhow::Result<ExitCode> {
     config.console_size = config.tty.then(terminal::size).transpose()?.map(|(width, height)| [height, width]);
-    let CreatedExec { id } = decode(&api.post(&format!("{container}/exec"), &config).await?)?;
+    let create = format!("{container}/exec?skep-ends={}", u8::from(!config.tty));
+    let CreatedExec { id, marks_ends } = decode(&api.post(&create, &config).await?)?;
     let exec = format!("/exec/{}", escaped(&id));
     let start = ExecStart { tty: config.tty, detach: !config.attach_stdout, ..ExecStart::default() };
     if start.detach {
         return api.post(&format!("{exec}/start"), &start).await.and(Ok(ExitCode::SUCCESS));
     }
-    let connection = api.upgrade(&format!("{exec}/start"), &start).await?;
-    join(api, &exec, connection, Streams { has_input: config.attach_stdin, is_tty: config.tty, marks_ends: false })
-        .await?;
+    let connection = api.upgrade(&format!("{exec}/start?skep-ends={}", u8::from(marks_ends)), &start).await?;
+    join(api, &exec, connection, Streams { has_input: config.attach_stdin, is_tty: config.tty, marks_ends }).await?;
     let ended = api.get::<Value>(&format!("{exec}/json")).await.context(Lost);
     let code = ended.and_then(|ended| ended["ExitCode"].as_u64().context(Lost));
     Ok(api.exit_code(code.context("the command may still run")?).await)

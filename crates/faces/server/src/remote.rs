@@ -232,7 +232,7 @@ pub(crate) async fn remember_exec<T>(
     let body = axum::body::to_bytes(body, 1024)
         .await
         .map_err(|error| ApiError::internal(format!("cannot read the node's answer: {error}")))?;
-    let CreatedExec { id } = serde_json::from_slice(&body)
+    let CreatedExec { id, .. } = serde_json::from_slice(&body)
         .map_err(|error| ApiError::internal(format!("the node's answer names no exec: {error}")))?;
     let mut execs = locked(execs);
     if execs.len() >= MAX_REMEMBERED_EXECS {

@@ -260,6 +260,9 @@ pub struct ExecCreate {
 #[serde(rename_all = "PascalCase")]
 pub struct CreatedExec {
     pub id: String,
+    /// True if the request had `skep-ends=1`, and so the start may have it. dockerd and 0.4.0 ignore that parameter.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub marks_ends: bool,
 }
 
 /// Body of `POST /exec/{id}/start`.

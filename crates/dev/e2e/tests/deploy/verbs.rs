@@ -139,6 +139,24 @@ fn a_run_outlives_a_deploy_and_is_removed_when_its_client_vanishes() {
 }
 
 #[test]
+fn a_lost_connection_of_exec_is_no_end_of_its_input() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let compose = "services: {web: {image: busybox, command: [httpd, -f], stop_signal: SIGKILL,
+        deploy: {placement: {constraints: [node.role==worker]}}}}";
+    let shop = Project::new(&shell, "shop", compose);
+    shop.deploy(0);
+    let reader = "exec -T web sh -c 'cat | (tee /input; touch /ended)'";
+    shop.exits(0, &format!("echo whole | skep {reader}; skep exec -T web rm /input /ended"));
+
+    // The client has its own input open for writing, so that never ends.
+    shop.exits(0, &format!("mkfifo input; $SKEP {reader} <>input >output 2>&1 & echo $! >client; echo half >input"));
+    shell.soon("cat shop/output", "half");
+    shop.exits(0, "kill -9 $(cat client)");
+    shell.soon("skep exec -p shop -T web ps | grep -q 'tee /inpu[t]' || echo gone", "gone");
+    shop.exits(1, "skep exec -T web test -e /ended");
+}
+
+#[test]
 fn an_operator_has_every_verb_for_its_own_stack_and_none_for_another() {
     let Some(shell) = crate::operations::setup::swarm(1, 1) else { return };
     let shop = Project::new(&shell, "shop", SHOP);

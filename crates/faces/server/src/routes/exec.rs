@@ -31,6 +31,7 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn create(
     State(state): State<ServerState>,
     Path(id): Path<String>,
+    query: Params,
     GoJson(body): GoJson<ExecCreate>,
 ) -> Result<(StatusCode, Json<CreatedExec>)> {
     DetachKeys::parse(&body.detach_keys)?;
@@ -48,13 +49,14 @@ async fn create(
         console_size: body.console_size,
     };
     let exec_id = state.engine().exec_create(&id, config).await?;
-    Ok((StatusCode::CREATED, Json(CreatedExec { id: exec_id.to_string() })))
+    Ok((StatusCode::CREATED, Json(CreatedExec { id: exec_id.to_string(), marks_ends: query.flag("skep-ends") })))
 }
 
 async fn start(
     State(state): State<ServerState>,
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
+    query: Params,
     mut request: Request,
 ) -> Result<Response> {
     let asked = request.headers().contains_key(header::UPGRADE);
@@ -92,7 +94,8 @@ async fn start(
             }
         }
     };
-    Ok(Hijack::without_body(upgrade).connect(process, (framing, keys), version, &state, || ()).await)
+    let hijack = Hijack::without_body(upgrade).marking_ends(query.flag("skep-ends") && framing != Framing::Raw);
+    Ok(hijack.connect(process, (framing, keys), version, &state, || ()).await)
 }
 
 async fn resize(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<StatusCode> {

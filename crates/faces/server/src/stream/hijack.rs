@@ -232,7 +232,7 @@ async fn discard_input(mut reader: impl AsyncRead + Unpin) {
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, discard).await;
 }
 
-/// Copies an input with marked ends. If that breaks off, the process goes on waiting for the rest.
+/// Copies an input with marked ends. If that breaks off, the process never reads an end of its input.
 async fn copy_pieces<R: AsyncRead + Unpin>(mut reader: R, mut stdin: StdinWriter) -> std::io::Result<InputEnd> {
     stdin.keep_open_on_drop();
     loop {

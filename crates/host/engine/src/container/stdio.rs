@@ -198,6 +198,8 @@ pub struct StdinWriter {
     target: Target,
     /// Called when the input ends.
     on_close: Option<Box<dyn FnOnce() + Send>>,
+    /// Called when it is dropped after [`Self::keep_open_on_drop`], before its pipe closes.
+    on_cut: Option<Box<dyn FnOnce() + Send>>,
 }
 
 enum Target {
@@ -213,11 +215,17 @@ impl std::fmt::Debug for StdinWriter {
 
 impl StdinWriter {
     pub(crate) fn of_container(slot: Arc<StdinSlot>, on_close: Option<Box<dyn FnOnce() + Send>>) -> Self {
-        Self { target: Target::Container(slot), on_close, ends_on_drop: true }
+        Self { target: Target::Container(slot), on_close, on_cut: None, ends_on_drop: true }
     }
 
     pub(crate) fn own(pipe: Arc<AsyncPipe>) -> Self {
-        Self { target: Target::Own(pipe), on_close: None, ends_on_drop: true }
+        Self { target: Target::Own(pipe), on_close: None, on_cut: None, ends_on_drop: true }
+    }
+
+    /// An exec's pipe cannot outlive its writer. So `on_cut` must end the process before that reads an end of file.
+    pub(crate) fn with_on_cut(mut self, on_cut: impl FnOnce() + Send + 'static) -> Self {
+        self.on_cut = Some(Box::new(on_cut));
+        self
     }
 
     /// Writes all of it; waits while the process does not read.
@@ -230,7 +238,7 @@ impl StdinWriter {
         }
     }
 
-    /// From now on only [`Self::close`] ends a container's input.
+    /// From now on only [`Self::close`] ends the input. Without that, a container waits, and an exec is killed.
     pub fn keep_open_on_drop(&mut self) {
         self.ends_on_drop = false;
     }
@@ -249,8 +257,8 @@ impl StdinWriter {
 
 impl Drop for StdinWriter {
     fn drop(&mut self) {
-        if let Some(on_close) = self.on_close.take().filter(|_| self.ends_on_drop) {
-            on_close();
+        if let Some(call) = if self.ends_on_drop { self.on_close.take() } else { self.on_cut.take() } {
+            call();
         }
     }
 }

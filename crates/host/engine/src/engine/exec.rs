@@ -54,6 +54,13 @@ impl Exec {
         self.progress.borrow().pid
     }
 
+    /// Kills the process if it still runs, with the others of its pipeline. It has a session of its own.
+    fn kill_group(&self) {
+        if let Some(pid) = rustix::process::Pid::from_raw(self.pid()).filter(|_| self.is_running()) {
+            let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
+        }
+    }
+
     pub(super) fn is_running(&self) -> bool {
         let progress = self.progress.borrow();
         progress.started && progress.exit_code.is_none()
@@ -359,7 +366,8 @@ impl Engine {
             }
         }
         if let Some(fd) = stdio.stdin {
-            stdin = Some(StdinWriter::own(Arc::new(asynchronous(fd, Interest::WRITABLE).map_err(failed)?)));
+            let (pipe, reader) = (asynchronous(fd, Interest::WRITABLE).map_err(failed)?, Arc::clone(exec));
+            stdin = Some(StdinWriter::own(Arc::new(pipe)).with_on_cut(move || reader.kill_group()));
         }
         let (sender, receiver) = mpsc::channel(QUEUE);
         let mut progress = exec.progress.subscribe();
