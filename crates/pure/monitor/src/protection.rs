@@ -137,7 +137,7 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
         row.protection = ProtectionLevel::Failing;
         row.would_lose = saved(view, other, kind, false, now).would_lose;
         row.note = format!("It comes back only together with {other}, whose backup is older.");
-    } else if let Some(reason) = last.is_dump().then(|| why_not_loadable(view, name)).flatten() {
+    } else if let Some(reason) = last.is_dump().then(|| why_not_loadable(view, name, last)).flatten() {
         row.protection = ProtectionLevel::Failing;
         row.note = format!("Its dump would not come back by itself, because {reason}.");
     } else if crate::sealed_copies::check_failure(view, &row.stack).is_some() {

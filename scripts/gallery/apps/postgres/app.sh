@@ -4,7 +4,18 @@ IMAGES=(postgres17=postgres:17 postgres18=postgres:18)
 FURTHER_STEPS=(bad_releases major_version)
 
 sql() { inside db sh -c 'PGPASSWORD=$(cat /run/secrets/db_password) psql -qAt -h db -U app -c "$0"' "$1"; }
-prepare() { sql 'CREATE TABLE notes (id serial); CREATE TABLE orders (id int PRIMARY KEY)'; }
+# Like PostGIS, the images make a template at their first start, and like Supabase a role with a schema.
+before_deploy() {
+    local image first='CREATE DATABASE template_maps IS_TEMPLATE true; CREATE ROLE apps; CREATE SCHEMA AUTHORIZATION apps;'
+    for image in postgres:17 postgres:18; do
+        printf "FROM %s\nRUN echo '%s' >/docker-entrypoint-initdb.d/first.sql\n" $image "$first" |
+            docker build --quiet --tag $image -
+    done
+}
+prepare() {
+    sql "ALTER SYSTEM SET work_mem = '9MB'"
+    sql 'CREATE TABLE notes (id serial); CREATE TABLE orders (id int PRIMARY KEY)'
+}
 write() { sql 'INSERT INTO notes DEFAULT VALUES'; }
 count() { sql 'SELECT count(*) FROM notes'; }
 
@@ -74,6 +85,7 @@ END
     has_all_data
     deploy --yes
     [[ $(sql 'SHOW server_version') = 18* ]] || fail "the server is not version 18"
+    [ "$(sql 'SHOW work_mem')" = 9MB ] || fail "the setting of ALTER SYSTEM is lost"
     has_all_data
     acknowledged=$(skep logs --no-log-prefix writer | sed -n 's/^has //p' | sort)
     [ -n "$acknowledged" ] || fail "the writer has written nothing"

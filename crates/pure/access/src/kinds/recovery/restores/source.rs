@@ -31,8 +31,7 @@ pub(crate) fn in_place(
              restore it with --as"
         ));
     }
-    let is_own_dump = snapshot.details.labels.get(CONSISTENCY_LABEL).is_some_and(|value| value == DUMP);
-    let loader = snapshot.is_dump().then(|| loader(view, name, command, content, is_own_dump)).transpose().map_err(|reason| {
+    let loader = snapshot.is_dump().then(|| loader(view, name, command, content, snapshot)).transpose().map_err(|reason| {
         format!(
             "its backup is the output of a hook, and {reason}. `skep backup restore {name} --as {name}-dump` puts that \
              file into a new volume"
@@ -42,8 +41,8 @@ pub(crate) fn in_place(
 }
 
 /// The reason why a dump of the volume would not come back by itself.
-pub fn why_not_loadable(view: &View, name: &str) -> Option<String> {
-    loader(view, name, "", None, false).err()
+pub fn why_not_loadable(view: &View, name: &str, dump: &Snapshot) -> Option<String> {
+    loader(view, name, "", None, dump).err()
 }
 
 fn loader(
@@ -51,8 +50,9 @@ fn loader(
     name: &str,
     command: &str,
     content: Option<&Content>,
-    is_own_dump: bool,
+    dump: &Snapshot,
 ) -> Result<Loader, String> {
+    let is_own_dump = dump.details.labels.get(CONSISTENCY_LABEL).is_some_and(|value| value == DUMP);
     let mut writers = Vec::new();
     for live in view.services() {
         let of_revision = content.and_then(|content| content.services.get(&live.spec.name)).map(|entry| &entry.spec);

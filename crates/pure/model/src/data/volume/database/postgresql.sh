@@ -10,17 +10,113 @@ as_admin() { PGPASSWORD=$(value POSTGRES_PASSWORD) PGUSER=$user "$@"; }
 
 sql() { as_admin psql -qwX -v ON_ERROR_STOP=1 -d postgres "$@"; }
 
-dump() { as_admin pg_dumpall -w --clean --if-exists; }
+dump() { guard=$(print_guard) && printf '%s\n' "$guard" | sed 's/^/ /' && print_settings && as_admin pg_dumpall -w --clean --if-exists; }
 
-# The new server has made the user already, who cannot drop itself.
+refuse_tables() {
+    cat <<'END'
+DO $$ BEGIN IF EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE relkind IN ('r', 'p') AND nspname !~ '^(pg_|information_schema$)'
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))
+THEN RAISE 'the database % has tables, which this dump would replace: load it into an empty server', current_database();
+end if; end $$;
+END
+}
+
+# A dump drops the databases that it has, and changes roles. So it begins with commands that make psql refuse a server
+# in use. They know a database by the digest of its name, which needs no quotes. `dump` indents them for `adapt_dump`.
+print_guard() {
+    digests=$(sql -Atc "SELECT md5(datname) FROM pg_database WHERE datallowconn") || return
+    printf '%s\n' '\set stops_at_errors :ON_ERROR_STOP' '\set ON_ERROR_STOP on'
+    refuse_tables
+    printf '%s\n' "\\set digests '$(printf %s "$digests" | tr '\n' ' ')'"
+    cat <<'END'
+SELECT count(*) > 0 AS has_others FROM pg_database
+    WHERE datallowconn AND datname <> current_database() AND strpos(:'digests', md5(datname)) = 0 \gset
+\if :has_others
+DO $$ BEGIN RAISE 'this server has databases that the dump lacks: load it into an empty server'; END $$;
+\endif
+END
+    for digest in $digests; do
+        printf '%s\n' "\\set digest $digest"
+        cat <<'END'
+SELECT count(*) > 0 AS is_there, min('dbname=''' || regexp_replace(datname, E'[\\\\'']', E'\\\\\\&', 'g') || '''') AS target
+    FROM pg_database WHERE md5(datname) = :'digest' \gset
+\if :is_there
+\connect -reuse-previous=on :"target"
+END
+        refuse_tables
+        printf '%s\n' '\endif'
+    done
+    printf '%s\n' '\connect postgres' '\set ON_ERROR_STOP :stops_at_errors'
+}
+
+# pg_dumpall leaves out the settings of ALTER SYSTEM. They are comments, which only `load` carries out, so that a dump
+# that is loaded by hand changes no server's settings. A list needs a literal for each item.
+# TLS and other files may have been in the old data, and a new server must not write into the old one's archive.
+print_settings() {
+    sql -At <<'END'
+SELECT format('-- setting: ALTER SYSTEM SET %s = %s;', (SELECT string_agg(quote_ident(part), '.') FROM unnest(string_to_array(name, '.')) AS part),
+CASE WHEN name ~ '(_preload_libraries|^search_path|^temp_tablespaces|^unix_socket_directories)$'
+THEN (SELECT string_agg(quote_literal(btrim(item, ' "')), ', ') FROM unnest(string_to_array(setting, ',')) AS item)
+ELSE quote_literal(setting) END)
+FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf' AND setting ~ '^[^\n]+$'
+AND name !~ '^(ssl|archive_)|_file$' ORDER BY seqno;
+END
+}
+
+# Removes all that the image's first-start scripts have made in the new server, so that the dump alone decides. Their
+# edits of the server's files stay, such as the libraries that it must load.
+empty_server() {
+    sql <<'END'
+SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname) FROM pg_database WHERE datname <> 'template0' \gexec
+SELECT format('DROP DATABASE %I', datname) FROM pg_database WHERE datname NOT IN ('template0', 'postgres') \gexec
+CREATE DATABASE template1 TEMPLATE template0 IS_TEMPLATE true;
+\connect template1
+DROP DATABASE postgres;
+CREATE DATABASE postgres TEMPLATE template0;
+SELECT format('DROP TABLESPACE %I', spcname) FROM pg_tablespace WHERE spcname !~ '^pg_' \gexec
+SELECT format('DROP OWNED BY %I', rolname) FROM pg_roles WHERE rolname !~ '^pg_' AND oid <> 10 AND rolname <> current_user \gexec
+SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE rolname !~ '^pg_' AND oid <> 10 AND rolname <> current_user \gexec
+ALTER ROLE CURRENT_USER RESET ALL;
+END
+}
+
+# Copies a dump, without the lines that drop and create the roles in $1: the admin cannot drop itself. The settings come
+# last, and one that this version lacks is passed over.
+adapt_dump() {
+    newline=$(printf '\n.') && newline=${newline%.}
+    settings=
+    while IFS= read -r line; do
+        case $line in
+            '-- setting: '*) settings=$settings${line#-- setting: }$newline ;;
+            'DROP ROLE IF EXISTS '* | 'CREATE ROLE '*)
+                role=${line#DROP ROLE IF EXISTS } && role=${role#CREATE ROLE }
+                case $newline$1$newline in *"$newline${role%;}$newline"*) continue ;; esac
+                ;;
+        esac
+        printf '%s\n' "$line"
+        case $line in '\connect '*) break ;; esac
+    done
+    cat && printf '\n\\connect postgres\n\\set ON_ERROR_STOP off\nSET default_transaction_read_only = off;\n%s' "$settings"
+}
+
 load() {
-    await_server &&
-        sed -E "1,/^.connect/{/^(DROP ROLE IF EXISTS|CREATE ROLE) .?$user.?;/d;}" | sql -o /dev/null &&
+    await_server && empty_server </dev/null &&
+        kept=$(sql -Atc "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname !~ '^pg_'" </dev/null) &&
+        adapt_dump "$kept" | sql -o /dev/null &&
         as_admin vacuumdb -qw --all --analyze-only
 }
 
-# An old dump may have the password as an MD5 hash, which a newer server's rules do not accept.
-after_load() { set_password; }
+after_load() { set_password && admit_md5; }
+
+# Up to version 13 the image has stored passwords as MD5 hashes, and later ones admit only SCRAM. The method md5 admits
+# both.
+admit_md5() {
+    rules=$(sql -Atc "SELECT current_setting('hba_file') FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%' LIMIT 1")
+    # A file outside the data is the owner's.
+    case $rules in "$(sql -Atc 'SHOW data_directory')"/*) ;; *) return 0 ;; esac
+    changed=$(sed -E 's/^(host.*[[:space:]])scram-sha-256/\1md5/' "$rules") && printf '%s\n' "$changed" >"$rules"
+}
 
 set_password() {
     NEW_PASSWORD=$(value POSTGRES_PASSWORD) && export NEW_PASSWORD
