@@ -64,16 +64,14 @@ pub struct History {
 }
 
 impl ImageFile {
-    /// The paths of its `VOLUME` instructions.
     pub(crate) fn database_variables(&self) -> Vec<String> {
-        self.config
-            .env
-            .iter()
-            .filter(|line| skep_model::data::volume::database::is_about_database(line))
-            .cloned()
-            .collect()
+        let config = &self.config;
+        let [entrypoint, command] =
+            [&config.entrypoint, &config.cmd].map(|words| words.clone().map(|it| it.0).unwrap_or_default());
+        skep_model::data::volume::database::facts_of_image(&config.env, &entrypoint, &command)
     }
 
+    /// The paths of its `VOLUME` instructions.
     pub(crate) fn volumes(&self) -> Vec<String> {
         self.config.volumes.iter().flat_map(|volumes| volumes.keys().cloned()).collect()
     }

@@ -167,7 +167,7 @@ pub struct FoundImage {
     pub digest: Option<String>,
     /// Paths of its `VOLUME`s.
     pub volumes: Vec<String>,
-    /// Those of its variables that tell the version and the folder of a database.
+    /// See [`skep_model::data::volume::database::facts_of_image`].
     pub database_variables: Vec<String>,
 }
 

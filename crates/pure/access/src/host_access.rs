@@ -44,7 +44,8 @@ pub(crate) fn of(extras: &Extras) -> Vec<HostAccess<'_>> {
         userns_mode, cgroupns_mode, cgroup_parent, oom_kill_disable, cpu_shares, blkio_weight, mac_address, tmpfs,
         annotations, blkio_device_weights, apparmor_profile,
         builds: _, is_attached: _,
-        patient_start: _, resolves_own_names: _, image_volumes: _, container_name: _, no_entrypoint: _, domainname: _,
+        patient_start: _, resolves_own_names: _, image_volumes: _, database: _,
+        container_name: _, no_entrypoint: _, domainname: _,
         expose: _, no_network: _, runtime: _, shm_size: _, storage_opt: _, memory_reservation: _, cpu_period: _,
         cpu_quota: _, cpuset_cpus: _, blkio_read_bps: _, blkio_write_bps: _, blkio_read_iops: _, blkio_write_iops: _,
     } = extras;

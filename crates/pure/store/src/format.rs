@@ -141,6 +141,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Details.unsaved_images", Needs::of_managers(Format::THIRD)),
         ("Extras.ApparmorProfile", Needs::of_all(Format::THIRD)),
         ("Extras.Builds", Needs::of_managers(Format::THIRD)),
+        ("Extras.Database", Needs::of_managers(Format::FIFTH)),
         ("Extras.IsAttached", Needs::of_all(Format::THIRD)),
         ("GitSource.waits_for_ci", Needs::of_managers(Format::FOURTH)),
         ("GitStatus.building", Needs::of_managers(Format::FOURTH)),

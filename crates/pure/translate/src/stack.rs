@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_compose::{Node, Problem};
+use skep_model::data::volume::database::Database;
 use skep_model::deploys::stack::MAX_SERVICES;
 use skep_model::deploys::stack::request::{ServiceRequest, StackRequest};
 use skep_model::deploys::validate;
@@ -151,9 +152,12 @@ fn services<'a>(input: &Input<'a>, local: &LocalFiles<'_>, stack: &mut StackRequ
 fn check_service(input: &Input<'_>, service: &Service<'_>) -> Result<()> {
     let spec = &service.requested.spec;
     let Err(invalid) = validate::service(spec) else { return Ok(()) };
-    // A label may need a volume that only the image names. The swarm knows the image, and checks again.
+    // A label may need a volume or a database that only the image has. The swarm knows the image, and checks again.
     let mut with_volume = spec.clone();
     skep_model::services::extras::volumes::add_of_image(&mut with_volume, input.stack(), &["/of-the-image".to_owned()]);
+    if let Some(database) = Database::guessed(&spec.task.container) {
+        database.key().clone_into(&mut with_volume.task.container.extras.get_or_insert_default().database);
+    }
     if validate::service(&with_volume).is_ok() {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! Tests of backup hooks. A hook is a user's command that skep runs during a backup. The hooks in these tests dump a
 //! PostgreSQL or MariaDB database, fail, or print nothing.
 //!
-//! skep's built-in database dumps are tested by `scripts/gallery`.
+//! skep's built-in database dumps are tested by the module `postgresql`, and by `scripts/gallery`.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;
@@ -28,7 +28,7 @@ const POSTGRES: &str = "
         echo 'create database shop' | postgres --single postgres
         echo 'create table orders as select 0 as id' | postgres --single shop
     }
-    exec postgres -k '' -c jit=off -c fsync=off";
+    exec postgres -h '*' -k '' -c jit=off -c fsync=off";
 const MARIADB: &str = r#"
     options='--no-defaults --datadir=/data --user=root --innodb-log-file-size=4M'
     mkdir -p /run/mysqld

@@ -8,6 +8,7 @@ mod files;
 mod images;
 mod owners;
 mod policies;
+mod postgresql;
 mod releases;
 mod schedules;
 mod sealed_copies;

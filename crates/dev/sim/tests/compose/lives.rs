@@ -182,10 +182,37 @@ fn postgresql_18_keeps_using_the_mount_of_earlier_versions_also_while_its_pin_is
 }
 
 #[test]
+fn a_database_in_an_image_of_another_name_gets_its_new_password_and_no_unplanned_major_version() {
+    let own = |major: u32, password: &str| {
+        let (image, volumes) = (format!("own-db:{major}"), [format!("data:{DATABASE_FOLDER}")]);
+        json!({"db": {"image": image, "volumes": volumes, "environment": {"POSTGRES_PASSWORD": password}}})
+    };
+    let mut swarm = deployed(own(17, "old"));
+    let first = on_host(&swarm, "db").id.clone();
+    swarm.deploy(&compose(own(17, "old")));
+    assert_eq!(on_host(&swarm, "db").id, first);
+
+    assert_eq!(swarm.deploy(&compose(own(17, "new"))), Outcome::Deployed);
+    assert!(on_host(&swarm, "db").spec.container.labels.contains_key(START_SCRIPT_LABEL));
+    let refusal = swarm.submit(&compose(own(18, "new")), Consent::default(), false).map(drop);
+    assert!(format!("{refusal:?}").contains("cannot read the files of PostgreSQL 17"), "{refusal:?}");
+}
+
+#[test]
+fn a_dump_that_could_not_log_in_is_refused() {
+    let mut services = mariadb("old");
+    services["db"]["labels"] = json!({"skep.backup.consistency": "dump"});
+    let mut spec = deployed(services).view().service_named("shop_db").expect("it is deployed").spec.clone();
+    spec.task.container.env.push("MARIADB_RANDOM_ROOT_PASSWORD=1".to_owned());
+    let refusal = skep_model::deploys::validate::service(&spec).unwrap_err();
+    assert!(refusal.0.contains("a dump needs root's password"), "{refusal:?}");
+}
+
+#[test]
 fn a_version_that_is_not_made_for_the_files_of_a_database_needs_a_confirmation() {
     let mongo = |major: u32| json!({"db": {"image": format!("mongo:{major}"), "volumes": ["data:/data/db"]}});
     let mut swarm = deployed(mongo(6));
-    for (major, advice) in [(8, "Upgrade it to version 7 first"), (5, "--with-data")] {
+    for (major, advice) in [(8, "Upgrade it to version 7.0 first"), (5, "--with-data")] {
         let refusal = swarm.submit(&compose(mongo(major)), Consent::default(), false).map(drop);
         assert!(format!("{refusal:?}").contains(advice), "{refusal:?}");
         assert!(swarm.plan(&compose(mongo(major))).data.needs_confirmation);

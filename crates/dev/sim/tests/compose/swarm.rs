@@ -19,6 +19,7 @@ use skep_kube::json::Json;
 use skep_kube::verbs::{Request, Validation, Verb, decide};
 use skep_kubeapi::catalog;
 use skep_model::admin::settings::KUBERNETES_ENABLED;
+use skep_model::data::volume::database::facts_of_image;
 use skep_model::data::volume::search::{SearchOutcome, answer};
 use skep_model::data::volume::{HostVolumes, LocalVolume, OrderKind};
 use skep_model::deploys::stack::plan::StackPlan;
@@ -200,6 +201,13 @@ impl Swarm {
                             }
                             Some(_) | None => Vec::new(),
                         };
+                        let database_variables = match query.image.name().ends_with("own-db") {
+                            true => {
+                                let major = format!("PG_MAJOR={}", query.image.tag.as_deref().unwrap_or_default());
+                                facts_of_image(&[major], &[], &["postgres".to_owned()])
+                            }
+                            false => database_variables,
+                        };
                         let found =
                             FoundImage { volumes: Vec::from_iter(volume), database_variables, ..FoundImage::default() };
                         facts.images.insert(query, Ok(found));
@@ -336,7 +344,7 @@ impl Swarm {
                     TaskState::Running if self.stays_starting => TaskState::Starting,
                     desired => desired.min(TaskState::Shutdown),
                 };
-                let has_container = image.starts_with(crate::website::IMAGE) || image.starts_with("mariadb");
+                let has_container = [crate::website::IMAGE, "mariadb", "own-db"].iter().any(|it| image.starts_with(it));
                 let container = has_container.then(|| ContainerStatus {
                     pid: 1,
                     container_id: task.id.to_string(),

@@ -60,7 +60,8 @@ fn set_host_config(extras: &Extras, host: &mut HostConfig) {
         memory_reservation, oom_kill_disable, cpu_shares, cpu_period, cpu_quota, cpuset_cpus, blkio_weight,
         blkio_device_weights, blkio_read_bps, blkio_write_bps, blkio_read_iops, blkio_write_iops, apparmor_profile,
         builds: _, is_attached: _,
-        patient_start: _, resolves_own_names: _, image_volumes: _, container_name: _, no_entrypoint: _, domainname: _,
+        patient_start: _, resolves_own_names: _, image_volumes: _, database: _,
+        container_name: _, no_entrypoint: _, domainname: _,
         expose: _, mac_address: _,
     } = extras.clone();
     let throttles = |list: Vec<ThrottleDevice>| (!list.is_empty()).then_some(list);

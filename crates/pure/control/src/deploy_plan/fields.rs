@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Labels;
 use skep_model::containers::user_namespace;
+use skep_model::data::volume::database::Database;
 use skep_model::deploys::stack::plan::{FieldChange, HIDDEN};
 use skep_model::deploys::stack::variables::name_at;
 use skep_model::services::service::{Mode, ServiceSpec};
@@ -139,6 +140,8 @@ fn of_container(changes: &mut Changes, view: &View, old: &ContainerSpec, new: &C
         if is_own { "its own" } else { "the host's" }.to_owned()
     };
     changes.shown("user namespace", user_namespace(old), user_namespace(new));
+    let server = |spec: &ContainerSpec| Database::of(spec).map_or("none", Database::name).to_owned();
+    changes.shown("known database", server(old), server(new));
     let others = [
         ("entrypoint", old.command != new.command),
         ("command", old.args != new.args),

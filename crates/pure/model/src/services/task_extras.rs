@@ -20,6 +20,9 @@ pub struct Extras {
     /// The paths of the image's `VOLUME`s, kept so that a deploy of the same image needs no registry.
     #[serde(skip_serializing_if = "is_default")]
     pub image_volumes: Vec<String>,
+    /// The database server that the image starts, if its name does not tell that. It is kept for the same reason.
+    #[serde(skip_serializing_if = "is_default")]
+    pub database: String,
     /// The images of a build for several architectures, by architecture. They count while one is the container's image.
     #[serde(skip_serializing_if = "is_default")]
     pub builds: BTreeMap<String, String>,

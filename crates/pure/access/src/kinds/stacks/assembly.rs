@@ -68,6 +68,7 @@ pub(super) fn content(
             pins.pin_mounts(service, &earlier, &mut spec.task.container)?;
             pins.fit_architectures(service, &earlier, &mut spec.task)?;
             members::inherit_volumes(&mut spec, service, &content);
+            major_versions::recognise(request, &earlier, &mut spec.task.container);
             major_versions::keep_folder(request.facts, &earlier, &mut spec.task.container);
             volumes::add_of_image(&mut spec, &requested.name, &pin.volumes);
             let declared_replicas = replicas(&spec);

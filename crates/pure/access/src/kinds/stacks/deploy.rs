@@ -175,7 +175,13 @@ fn assemble<'a>(
         uploads.warnings.extend(base.services.get(name).into_iter().flat_map(|old| kept_labels::keep(old, entry)));
         let admitted =
             specs::admit(&on_uploaded, present, base.services.get(name).filter(|_| !scaled.contains(name)), entry);
-        admitted.map_err(|denied| denied.about("service", name))?;
+        if let Err(denied) = admitted {
+            // Only the image may show that the service has a database to dump.
+            if asks_for_dump(&entry.spec) && !matches!(denied, Denied::Forbidden(_)) {
+                pins.require_all()?;
+            }
+            return Err(denied.about("service", name));
+        }
         if let Some(service) = requested.services.get(name) {
             order::fit_reservations(request.view, service, &mut entry.spec);
         }

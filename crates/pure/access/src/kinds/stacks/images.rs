@@ -8,7 +8,7 @@ use skep_model::containers::secret::SecretBytes;
 use skep_model::deploys::stack::chores::PulledTags;
 use skep_model::services::extras::volumes;
 
-use skep_model::data::volume::database;
+use skep_model::data::volume::database::{self, Database};
 use skep_model::deploys::stack::StackService;
 use skep_model::deploys::stack::request::{Built, Pull, ServiceRequest};
 use skep_model::nodes::node::normal_architecture;
@@ -123,7 +123,10 @@ impl<'a> Pins<'a> {
         };
         let last = earlier.iter().find(is_same).map(|entry| Pin { declared: declared.clone(), ..kept(entry) });
         let last = match last {
-            Some(last) if !self.may_have_moved(requested, &image) => return Ok(self.with_volumes(requested, last)),
+            Some(last) if !self.may_have_moved(requested, &image) => {
+                let is_known = earlier.iter().any(|entry| Database::of(&entry.spec.task.container).is_some());
+                return Ok(self.with_volumes(requested, last, is_known));
+            }
             last => last,
         };
         let query = ImageQuery { image, is_on_nodes: requested.pull == Pull::Never || requested.built.is_some() };
@@ -134,13 +137,16 @@ impl<'a> Pins<'a> {
     }
 
     /// A pin that comes from `docker stack deploy` lacks the image's `VOLUME`s. A database must not do without them.
-    fn with_volumes(&mut self, requested: &ServiceRequest, pin: Pin) -> Pin {
-        let is_needed = pin.volumes.is_empty() && database::unkept_folder(&requested.spec.task.container).is_some();
+    /// An image that writes to a database's folder is also looked up, until it `is_known` as that server.
+    fn with_volumes(&mut self, requested: &ServiceRequest, pin: Pin, is_known: bool) -> Pin {
+        let container = &requested.spec.task.container;
+        let may_be_server = !is_known && Database::of(container).is_none() && Database::guessed(container).is_some();
+        let is_needed = may_be_server || (pin.volumes.is_empty() && database::unkept_folder(container).is_some());
         let Some(image) = pin.image.parse().ok().filter(|_| is_needed) else { return pin };
         let query = ImageQuery { image, is_on_nodes: requested.pull == Pull::Never || requested.built.is_some() };
         // The task runs already, so a registry that does not answer is no reason to refuse the deploy.
         let found = self.look_up(query, pin.credentials.as_ref()).ok().flatten();
-        Pin { volumes: found.map(|(_, volumes)| volumes).unwrap_or_default(), ..pin }
+        Pin { volumes: found.map_or(pin.volumes, |(_, volumes)| volumes), ..pin }
     }
 
     /// Pins the images that a container mounts, by the same rules. Call it once the container has its own pin.

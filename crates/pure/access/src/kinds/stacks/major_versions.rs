@@ -2,13 +2,14 @@
 //! and plans the conversion of that data (ADR 0058).
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use skep_model::containers::container::HealthConfig;
 use skep_model::containers::reference::Reference;
 use skep_model::data::backup::policy::{CONSISTENCY_LABEL, DUMP, HOOK_LABEL};
 use skep_model::data::backup::{Load, Loader, TargetSlot};
 use skep_model::data::seed::SurveyQuery;
-use skep_model::data::volume::database::{Database, UnsupportedStep};
+use skep_model::data::volume::database::{Database, UnsupportedStep, mark_server};
 use skep_model::data::volume::mounts::HomedMount;
 use skep_model::deploys::stack::plan::DataPlan;
 use skep_model::deploys::stack::{Content, Conversion, DataStep, StackService};
@@ -72,6 +73,22 @@ fn variables_of_image<'a>(facts: &'a Facts, container: &ContainerSpec) -> Result
 fn major_of_image(facts: &Facts, container: &ContainerSpec) -> Result<Option<u32>> {
     let Some(database) = Database::of(container) else { return Ok(None) };
     Ok(database.major_of_image(variables_of_image(facts, container)?))
+}
+
+/// Makes the rules for databases apply to a server in an image of another name. `earlier` has the service's entries
+/// whose pins may be kept.
+pub(super) fn recognise(request: &Request<'_>, earlier: &[&StackService], container: &mut ContainerSpec) {
+    if request.view.format() < Format::FIFTH {
+        return;
+    }
+    let of_same_image = earlier.iter().map(|entry| &entry.spec.task.container).find(|old| old.image == container.image);
+    match of_same_image.and_then(|old| old.extras.as_ref()).filter(|extras| !extras.database.is_empty()) {
+        Some(marked) => container.extras.get_or_insert_default().database.clone_from(&marked.database),
+        None => {
+            let found = container.image.parse().ok().and_then(|image| found_image(request.facts, &image));
+            found.into_iter().for_each(|found| mark_server(container, &found.database_variables));
+        }
+    }
 }
 
 /// The official image of PostgreSQL 18 keeps its data elsewhere, and refuses the mount that all earlier files have. So
@@ -155,22 +172,14 @@ fn confirm_unsupported_steps(
         else {
             continue;
         };
-        if database.is_bound_to_major() || mount.name != of_live.name {
+        if mount.name != of_live.name {
             continue;
         }
         let old = variables_of_image(request.facts, &live.task.container)?;
         let Some(step) = database.unsupported_step(old, variables_of_image(request.facts, container)?) else {
             continue;
         };
-        let UnsupportedStep { from, to, next_major } = step;
-        let fact = format!(
-            "{} would go from version {from} to {to}, which is not made to read the files of {from} in {}",
-            spec.name, mount.name
-        );
-        let advice = match next_major {
-            Some(next) => format!("Upgrade it to version {next} first"),
-            None => format!("`skep rollback {} --with-data` returns to an earlier version's files", present.name),
-        };
+        let (fact, advice) = explain(&step, present.name, &spec.name, &mount.name);
         if !is_confirmed && !request.facts.is_plan {
             return Err(Denied::BadRequest(format!(
                 "nothing was deployed, because {fact}.\n{advice}. `skep deploy --yes` tries it anyway"
@@ -180,6 +189,31 @@ fn confirm_unsupported_steps(
         effects.needs_confirmation = true;
     }
     Ok(())
+}
+
+/// Returns what is wrong with a step, and the way on.
+fn explain(step: &UnsupportedStep, stack: &str, service: &str, volume: &str) -> (String, String) {
+    let unreadable = |from: &dyn Display, to: &dyn Display| {
+        format!("{service} would go from {from} to {to}, which is not made to read the files of {from} in {volume}")
+    };
+    match step {
+        UnsupportedStep::Downgrade { from, to } => {
+            (unreadable(from, to), format!("`skep rollback {stack} --with-data` returns to an earlier version's files"))
+        }
+        UnsupportedStep::Skip { from, to, next, duty } => {
+            (unreadable(from, to), format!("Upgrade it to version {next} first{duty}"))
+        }
+        UnsupportedStep::OtherProduct { from, to } => {
+            (unreadable(from, to), "Give the new server a new volume, and export the data into it".to_owned())
+        }
+        UnsupportedStep::OtherLibrary { from, to } => (
+            format!(
+                "{service} would go from {from} C library to {to}, which sorts text in another order, so that the \
+                 indexes in {volume} would miss rows"
+            ),
+            format!("Keep an image with {from} library, or run `reindexdb --all` in {service} right after the deploy"),
+        ),
+    }
 }
 
 /// Returns the revision's work on the data, if a database needs any.

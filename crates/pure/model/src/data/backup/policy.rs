@@ -171,6 +171,14 @@ pub fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
              mount for its data; {HOOK_LABEL} names the command for any other program"
         ));
     }
+    if let Some(variable) = Database::of(&spec.task.container).and_then(Database::random_password_variable)
+        && asks_for_dump(spec)
+    {
+        return invalid(format!(
+            "label {CONSISTENCY_LABEL}={DUMP}: a dump needs root's password, which {variable} keeps unknown; set a root \
+             password in its place, or remove the label"
+        ));
+    }
     if let [one, other, ..] = hook_candidates(spec)[..] {
         return invalid(format!(
             "label {HOOK_LABEL}: the service writes to {} and {}, and a dump replaces the backup of only one; put the \

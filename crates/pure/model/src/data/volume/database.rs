@@ -5,12 +5,15 @@
 //! like any other program that writes to a volume.
 
 mod commands;
+mod images;
 mod servers;
+mod steps;
 mod versions;
 
 pub use self::commands::Database;
+pub use self::images::{facts_of_image, mark_server};
 use self::servers::{SERVERS, Server};
-pub use self::versions::{Series, UnsupportedStep, is_about_database};
+pub use self::steps::{Series, UnsupportedStep};
 use super::writers::Program;
 use crate::path::clean;
 use crate::services::storage::{holds_data, is_within};
@@ -29,18 +32,22 @@ fn server(container: &ContainerSpec) -> Option<&'static Server> {
     any_server(container).filter(|server| !server.may_be_cache)
 }
 
-/// The server whose image the container has, unless it runs a tool of that image, such as `pg_dump`.
+/// The server whose image the container has, unless it runs a tool of that image, such as `pg_dump`. An image of
+/// another name counts if its deploy has found the server in it: see [`mark_server`].
 fn any_server(container: &ContainerSpec) -> Option<&'static Server> {
     let image = Program::new(&container.image, &[], &[]).image;
-    let server = SERVERS.iter().find(|server| server.images.contains(&image.as_str()))?;
+    let marked = container.extras.as_ref().map_or("", |extras| &extras.database);
+    let server = SERVERS.iter().find(|server| server.images.contains(&image.as_str()) || server.key() == marked)?;
     let line = command_line(container);
-    let mut commands = line.split([';', '&', '|', '\n', '(', ')']);
-    let has_only_options = line.is_empty() || line.starts_with('-');
-    (has_only_options || commands.any(|command| server.is_started_by(command))).then_some(server)
+    (line.is_empty() || line.starts_with('-') || server.is_started_by_script(&line)).then_some(server)
 }
 
 fn command_line(container: &ContainerSpec) -> String {
     [&container.command[..], &container.args].concat().join(" ")
+}
+
+fn value_in<'a>(lines: &'a [String], name: &str) -> Option<&'a str> {
+    lines.iter().rev().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
@@ -48,6 +55,10 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Server {
+    fn is_started_by_script(&self, script: &str) -> bool {
+        script.split([';', '&', '|', '\n', '(', ')']).any(|command| self.is_started_by(command))
+    }
+
     /// Whether one command of a script runs the server, also behind shells and the image's entrypoint.
     fn is_started_by(&self, command: &str) -> bool {
         let mut words = words(command).filter(|word| !word.starts_with('-') && !word.contains('='));

@@ -7,6 +7,7 @@
 use std::mem::take;
 
 use super::{Extras, volumes};
+use crate::containers::reference::Reference;
 use crate::path::clean;
 use crate::services::service::{KEPT_CONSTRAINTS_LABEL, PortConfig, ServiceSpec};
 
@@ -21,6 +22,10 @@ pub fn carry_over(spec: &mut ServiceSpec, present: &ServiceSpec, id_of: &dyn Fn(
         && let Some(mut extras) = present.task.container.extras.clone()
     {
         extras.tmpfs.retain(|path, _| !is_mounted(path));
+        let repository = |image: &str| image.parse::<Reference>().ok().map(|image| image.name());
+        if repository(&container.image) != repository(&present.task.container.image) {
+            extras.database.clear();
+        }
         container.extras = extras.into_field();
     }
     if container.shipped.is_empty() {
@@ -96,6 +101,7 @@ pub fn keep_equivalent_template(spec: &mut ServiceSpec, live: &ServiceSpec) {
         patient_start: false,
         resolves_own_names: false,
         image_volumes: Vec::new(),
+        database: String::new(),
         expose: Vec::new(),
         ..*extras
     };

@@ -2,7 +2,7 @@
 //! `servers` lists.
 
 use super::servers::{SERVERS, Server};
-use super::{any_server, command_line, folder_of, words};
+use super::{any_server, command_line, folder_of, value_in, words};
 use crate::path::clean;
 use crate::services::storage::is_within;
 use crate::services::task::ContainerSpec;
@@ -35,6 +35,11 @@ impl<'a> Database<'a> {
         self.server.name
     }
 
+    /// The name under which a spec stores the server.
+    pub fn key(self) -> &'static str {
+        self.server.key()
+    }
+
     pub fn usual_port(self) -> u16 {
         self.server.port
     }
@@ -50,6 +55,14 @@ impl<'a> Database<'a> {
     /// Succeeds if the server accepts clients.
     pub fn ready_command(self) -> String {
         self.command("is_ready")
+    }
+
+    /// Returns the variable that gives the server an admin password which no dump can know, if the spec has it.
+    pub fn random_password_variable(self) -> Option<&'static str> {
+        let is_set = |name: &str| value_in(&self.container.env, name).is_some_and(|value| !value.is_empty());
+        ["MARIADB_RANDOM_ROOT_PASSWORD", "MYSQL_RANDOM_ROOT_PASSWORD"]
+            .into_iter()
+            .find(|name| is_set(name) && self.server.key() == "mysqld")
     }
 
     pub fn dump_command(self) -> String {

@@ -25,18 +25,16 @@ pub(super) struct Server {
     pub(super) options_against_passwords: &'static [&'static str],
     /// The variables in which its images have their version.
     pub(super) version_variables: &'static [&'static str],
-    pub(super) reads: Reads,
+    /// True if it reads only the files of its own major version, which `first_file` has.
+    pub(super) is_bound_to_major: bool,
     pub(super) script: &'static str,
 }
 
-/// The versions whose files a server can read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reads {
-    /// `first_file` has the major version that wrote the files.
-    OwnMajor,
-    /// Its own version, and older ones from the major version before.
-    PreviousMajor,
-    AllOlder,
+impl Server {
+    /// The name under which a spec stores the server. It must never change.
+    pub(super) fn key(&self) -> &'static str {
+        self.programs[0]
+    }
 }
 
 pub(super) static SERVERS: [Server; 4] = [
@@ -53,7 +51,7 @@ pub(super) static SERVERS: [Server; 4] = [
         passwords: &["POSTGRES_PASSWORD"],
         options_against_passwords: &[],
         version_variables: &["PG_MAJOR"],
-        reads: Reads::OwnMajor,
+        is_bound_to_major: true,
         script: include_str!("postgresql.sh"),
     },
     Server {
@@ -69,7 +67,7 @@ pub(super) static SERVERS: [Server; 4] = [
         passwords: &["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD", "MARIADB_PASSWORD", "MYSQL_PASSWORD"],
         options_against_passwords: &["--init-file", "--defaults-file", "--no-defaults"],
         version_variables: &["MARIADB_VERSION", "MYSQL_VERSION"],
-        reads: Reads::AllOlder,
+        is_bound_to_major: false,
         script: include_str!("mysql.sh"),
     },
     Server {
@@ -86,7 +84,7 @@ pub(super) static SERVERS: [Server; 4] = [
         // A member of a replica set must not be written to alone.
         options_against_passwords: &["--replSet", "--config", "-f"],
         version_variables: &["MONGO_VERSION"],
-        reads: Reads::PreviousMajor,
+        is_bound_to_major: false,
         script: include_str!("mongodb.sh"),
     },
     Server {
@@ -102,7 +100,7 @@ pub(super) static SERVERS: [Server; 4] = [
         passwords: &[],
         options_against_passwords: &[],
         version_variables: &["REDIS_VERSION", "VALKEY_VERSION"],
-        reads: Reads::AllOlder,
+        is_bound_to_major: false,
         script: include_str!("redis.sh"),
     },
 ];
