@@ -16,6 +16,7 @@ services:
   db:
     image: own-db
     pull_policy: never
+    environment: {POSTGRES_PASSWORD: first}
     volumes: ['data:/var/lib/postgresql/data', './start:/start:ro']
     healthcheck: {test: pg_isready, interval: 1s}
     labels: {skep.backup.consistency: dump}
@@ -33,7 +34,8 @@ const START: &str = "
         initdb -U postgres --auth trust --encoding UTF8 --locale C --no-sync
         echo 'host all all all scram-sha-256' >>$PGDATA/pg_hba.conf
         printf '%s\n' 'create database template_maps is_template true' 'create role first' 'create database first' \
-            'create schema first authorization first' 'create table first.seed ()' | postgres --single postgres
+            'create schema first authorization first' 'create table first.seed ()' \
+            'alter system set temp_buffers = 999' 'alter role all set work_mem = 777' | postgres --single postgres
     }
     exec postgres -h '*' -k '' -c jit=off -c fsync=off";
 
@@ -108,7 +110,8 @@ fn generated_roles_grants_and_schemas_come_back_the_same_whatever_the_first_star
     let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
     let shop = deploy(&swarm);
     let seed = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let edits = "drop database first; drop table first.seed; alter system set work_mem = '9MB';
+    let edits = "drop database first; drop table first.seed; alter system set maintenance_work_mem = '9MB';
+        alter system reset temp_buffers; alter role all set work_mem = '8MB'; alter role postgres password 'by-sql';
         set password_encryption = md5; create role old login password 'word';";
     shop.write("fill.sql", &(generate(seed).expect("a text") + edits));
     let before = shop.sh(&format!("{PSQL} <fill.sql; {CONTENT}")).ok();
@@ -116,7 +119,8 @@ fn generated_roles_grants_and_schemas_come_back_the_same_whatever_the_first_star
 
     shop.exits(0, "skep backup restore data --yes");
     assert_eq!(shop.sh(CONTENT).ok(), before, "seed {seed}");
-    assert_eq!(shop.sh(&format!("{PSQL} -c 'show work_mem'")).ok(), "9MB");
+    let settings = format!("{PSQL} -c 'show maintenance_work_mem' -c 'show work_mem' -c 'show temp_buffers'");
+    assert_eq!(shop.sh(&settings).ok(), "9MB\n8MB\n8MB");
     assert_eq!(shop.sh("skep exec -T db tail -n 1 /var/lib/postgresql/data/pg_hba.conf").ok(), "host all all all md5");
 }
 

@@ -238,7 +238,7 @@ pub(super) fn plan(
         let Mismatch { spec, database, mount, of_files, of_image } = mismatch;
         effects.changes.push(format!(
             "{} moves from {} {of_files} to {of_image}. It is closed to its clients while its data is dumped and loaded, \
-             which needs room for a second copy of {}. Settings in that volume's own files start anew.",
+             which needs room for a second copy of {}. Your edits of its postgresql.conf and pg_hba.conf start anew.",
             spec.name,
             database.name(),
             mount.name

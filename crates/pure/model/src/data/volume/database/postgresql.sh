@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2154
+# shellcheck shell=sh disable=SC2034,SC2154
 user=$(value POSTGRES_USER)
 user=${user:-postgres}
 # Debian's packages keep most programs outside the path.
@@ -10,7 +10,11 @@ as_admin() { PGPASSWORD=$(value POSTGRES_PASSWORD) PGUSER=$user "$@"; }
 
 sql() { as_admin psql -qwX -v ON_ERROR_STOP=1 -d postgres "$@"; }
 
-dump() { guard=$(print_guard) && printf '%s\n' "$guard" | sed 's/^/ /' && print_settings && as_admin pg_dumpall -w --clean --if-exists; }
+dump() {
+    due=POSTGRES_PASSWORD
+    guard=$(print_guard) && printf '%s\n' "$guard" | sed 's/^/ /' && print_settings &&
+        printf '%s\n' "-- password: $(digest_of_passwords)" && as_admin pg_dumpall -w --clean --if-exists
+}
 
 refuse_tables() {
     cat <<'END'
@@ -50,17 +54,22 @@ END
     printf '%s\n' '\connect postgres' '\set ON_ERROR_STOP :stops_at_errors'
 }
 
-# pg_dumpall leaves out the settings of ALTER SYSTEM. They are comments, which only `load` carries out, so that a dump
-# that is loaded by hand changes no server's settings. A list needs a literal for each item.
+# pg_dumpall leaves out the settings of ALTER SYSTEM and of ALTER ROLE ALL. They are comments, which only `load` carries
+# out, so that a dump that is loaded by hand changes no server's settings. A list needs a literal for each item.
 # TLS and other files may have been in the old data, and a new server must not write into the old one's archive.
 print_settings() {
-    sql -At <<'END'
-SELECT format('-- setting: ALTER SYSTEM SET %s = %s;', (SELECT string_agg(quote_ident(part), '.') FROM unnest(string_to_array(name, '.')) AS part),
-CASE WHEN name ~ '(_preload_libraries|^search_path|^temp_tablespaces|^unix_socket_directories)$'
-THEN (SELECT string_agg(quote_literal(btrim(item, ' "')), ', ') FROM unnest(string_to_array(setting, ',')) AS item)
-ELSE quote_literal(setting) END)
-FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf' AND setting ~ '^[^\n]+$'
-AND name !~ '^(ssl|archive_)|_file$' ORDER BY seqno;
+    own="FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf' AND name !~ '^(ssl|archive_)|_file\$'"
+    printf '%s\n' "-- setting: SELECT 'ALTER SYSTEM RESET ' || name $own \\gexec" '-- setting: ALTER ROLE ALL RESET ALL;'
+    sql -At -v own="$own" <<'END'
+SELECT format('-- setting: ALTER %s SET %s = %s;', scope,
+    (SELECT string_agg(quote_ident(part), '.') FROM unnest(string_to_array(name, '.')) AS part),
+    CASE WHEN name ~ '(_preload_libraries|^search_path|^temp_tablespaces|^unix_socket_directories)$'
+    THEN (SELECT string_agg(quote_literal(btrim(item, ' "')), ', ') FROM unnest(string_to_array(setting, ',')) AS item)
+    ELSE quote_literal(setting) END)
+FROM (SELECT 'SYSTEM' AS scope, name, setting :own
+    UNION ALL SELECT 'ROLE ALL', split_part(pair, '=', 1), substr(pair, strpos(pair, '=') + 1)
+    FROM pg_db_role_setting, unnest(setconfig) AS pair WHERE setrole = 0 AND setdatabase = 0) AS settings
+WHERE setting ~ '^[^\n]+$';
 END
 }
 
@@ -89,6 +98,8 @@ adapt_dump() {
     while IFS= read -r line; do
         case $line in
             '-- setting: '*) settings=$settings${line#-- setting: }$newline ;;
+            # The variable is as it was at the dump, so a password that was set by SQL stays.
+            '-- password: '*) [ "${line#-- password: }" != "$(digest_of_passwords)" ] || record_passwords ;;
             'DROP ROLE IF EXISTS '* | 'CREATE ROLE '*)
                 role=${line#DROP ROLE IF EXISTS } && role=${role#CREATE ROLE }
                 case $newline$1$newline in *"$newline${role%;}$newline"*) continue ;; esac
@@ -101,13 +112,14 @@ adapt_dump() {
 }
 
 load() {
-    await_server && empty_server </dev/null &&
+    due=POSTGRES_PASSWORD
+    await_server && empty_server </dev/null && find_folder &&
         kept=$(sql -Atc "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname !~ '^pg_'" </dev/null) &&
         adapt_dump "$kept" | sql -o /dev/null &&
         as_admin vacuumdb -qw --all --analyze-only
 }
 
-after_load() { set_password && admit_md5; }
+after_load() { { has_passwords || set_password; } && admit_md5; }
 
 # Up to version 13 the image has stored passwords as MD5 hashes, and later ones admit only SCRAM. The method md5 admits
 # both.
@@ -142,8 +154,11 @@ takes_options() {
     esac
 }
 
+# From version 18 on, the image has a folder of its own.
+find_folder() { [ -e "$folder/PG_VERSION" ] || folder=${PGDATA:-$folder}; }
+
 has_primary_data() {
-    [ -e "$folder/PG_VERSION" ] || folder=${PGDATA:-$folder}
+    find_folder
     [ -e "$folder/PG_VERSION" ] && [ ! -e "$folder/standby.signal" ] && [ ! -e "$folder/recovery.signal" ]
 }
 
