@@ -24,6 +24,7 @@ const NOT_LABELS: &[&str] = &[
     "skep.dashboard",
     "skep.internal",
     "skep.invalid",
+    "skep.server",
     "skep.service",
     "skep.stack",
 ];
