@@ -163,6 +163,15 @@ fn a_secret_that_is_set_while_its_stack_is_down_outlasts_the_next_deploys() {
 }
 
 #[test]
+fn a_secret_of_no_stack_does_not_stand_in_for_a_replaced_one() {
+    let mut owner = after_two_releases(WITH_SECRET);
+    rotate_secret(&mut owner);
+    owner.down();
+    rotate_secret(&mut owner);
+    assert!(owner.try_deploy(Flags::default()).unwrap_err().contains("belongs to no stack"));
+}
+
+#[test]
 fn unsetting_a_variable_brings_no_replaced_key_back() {
     for secret in [false, true] {
         let mut owner = after_two_releases(WEB);

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::STACK_LABEL;
 use skep_model::containers::secret::{SecretBytes, VersionOrigin};
 use skep_model::deploys::automation::cron::is_one_off;
 use skep_model::deploys::stack::keys::{ReplacedKeys, digest, key_in, key_in_line};
@@ -14,6 +13,7 @@ use skep_model::deploys::stack::{Content, Stack};
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::services::service::ServiceSpec;
 use skep_model::services::task::{ContainerSpec, SecretReference};
+use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, Format, View};
 
 use super::present::Present;
@@ -130,7 +130,8 @@ pub(super) fn secret_that_stays(
     name: &str,
 ) -> Option<BlobId> {
     let present = uploads.present;
-    let in_use = *present.view.secret_versions(name).first()?;
+    let is_own = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|stack| stack == present.name);
+    let in_use = *present.view.secret_versions(name).first().filter(|secret| is_own(&secret.labels))?;
     let is_old = || uploads.replaced_keys.get_or_init(|| replaced(present)).has(name, &requested.secrets[name].data.0);
     if in_use.data == requested.secrets[name].data || is_chosen(deployment, requested, name) || !is_old() {
         return None;

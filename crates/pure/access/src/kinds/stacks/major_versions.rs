@@ -49,7 +49,8 @@ impl Mismatch<'_> {
 /// Returns the facts about a pinned image, if a lookup of this request has had it.
 fn found_image<'a>(facts: &'a Facts, image: &Reference) -> Option<&'a FoundImage> {
     facts.images.iter().find_map(|(query, found)| {
-        let found = found.as_ref().ok().filter(|_| query.image.name() == image.name())?;
+        let found =
+            found.as_ref().ok().filter(|_| query.image.path == image.path && query.image.domain == image.domain)?;
         let digest = query.image.digest.as_ref().or(found.digest.as_ref());
         let is_same = digest == image.digest.as_ref()
             && (digest.is_some() || query.image.tag_or_latest() == image.tag_or_latest());
