@@ -112,7 +112,8 @@ fn set_secret(owner: &mut Clones, stage: Stage, choice: usize) -> Verdict {
 
 /// The stored variable is removed. That must succeed after a deploy whose env file has the present key.
 fn unset_key(owner: &mut Clones, stage: Stage, choice: usize) -> Verdict {
-    let is_careful = choose(owner, choice, [false, false, true]);
+    // Without the file, the owner would ask for a service without the key.
+    let is_careful = choose(owner, choice, [false, false, true]) || owner.lacked_file.contains(&stage);
     if !owner.storing.contains(&stage) {
         set_key(owner, stage, choice)?;
         owner.await_tasks()?;
@@ -214,7 +215,9 @@ fn mislay_env_file(owner: &mut Clones, stage: Stage, choice: usize) -> Verdict {
     owner.go_to(choice % COMPUTERS.len());
     let file = stage.env_file();
     owner.world.run(&format!("mv {file} ~/mislaid"))?;
-    owner.deploy(stage, Flags::OnlyStack, &[VARIABLE, file])?;
+    if owner.deploy(stage, Flags::OnlyStack, &[VARIABLE, file])? {
+        owner.lacked_file.insert(stage);
+    }
     owner.world.run(&format!("mv ~/mislaid {file}")).map(drop)
 }
 

@@ -58,6 +58,8 @@ pub(crate) struct Clones {
     storing: BTreeSet<Stage>,
     /// The stacks whose stored variable waits for a deploy.
     waiting: BTreeSet<Stage>,
+    /// The stacks that have been deployed without their env file. A rollback may return to such a revision.
+    lacked_file: BTreeSet<Stage>,
     judge: RefCell<KeyJudge>,
     serial: usize,
 }
@@ -213,6 +215,7 @@ impl Player for Clones {
             present: Keys::new(),
             storing: BTreeSet::new(),
             waiting: BTreeSet::new(),
+            lacked_file: BTreeSet::new(),
             judge: RefCell::default(),
             serial: 0,
         })
