@@ -83,6 +83,19 @@ fn a_database_that_began_with_an_empty_password_gets_its_first_real_one() {
 }
 
 #[test]
+fn a_password_that_comes_with_the_first_deploy_as_a_known_database_is_set() {
+    let with = |image: &str, password: &str| {
+        let volumes = [format!("data:{DATABASE_FOLDER}")];
+        json!({"db": {"image": image, "volumes": volumes, "environment": {"POSTGRES_PASSWORD": password}}})
+    };
+    for (password, is_set) in [("old", false), ("new", true)] {
+        let mut swarm = deployed(with("unknown", "old"));
+        assert_eq!(swarm.deploy(&compose(with("own-db:17", password))), Outcome::Deployed);
+        assert_eq!(on_host(&swarm, "db").spec.container.labels.contains_key(START_SCRIPT_LABEL), is_set);
+    }
+}
+
+#[test]
 fn a_database_gets_its_own_password_in_data_that_had_another() {
     let script =
         |swarm: &Swarm, service| on_host(swarm, service).spec.container.labels.get(START_SCRIPT_LABEL).cloned();

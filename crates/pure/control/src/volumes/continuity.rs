@@ -87,7 +87,14 @@ fn passwords(view: &View, task: &Task, history: &DataHistory) -> impl Iterator<I
                 || view.all::<DataHistory>().filter(has_had_it).any(|other| differs_from(other.name, other.spec))
         };
         let mut volumes = container.mounts.iter().filter(|it| it.kind == MountKind::Volume && !it.read_only);
-        let has_changed = differs_from(&task.service_name, history) || volumes.any(|it| has_other_password(&it.source));
+        // There is no record if the last spec had no such variable, or was not known as a database.
+        let earlier = view.service(&task.service_id).and_then(|service| service.previous_spec.as_ref());
+        let is_new = !history.passwords.contains_key(*variable)
+            && earlier.is_some_and(|spec| {
+                value_of(view, &spec.task.container, variable).map(<[u8]>::trim_ascii_end) != Some(password)
+            });
+        let has_changed =
+            is_new || differs_from(&task.service_name, history) || volumes.any(|it| has_other_password(&it.source));
         // An empty password is never set. It is recorded, so that the first real one counts as a change.
         Some((*variable, Password { digest, has_changed: has_changed && !password.is_empty() }))
     })
