@@ -122,7 +122,8 @@ fn the_owner_of_two_clones_revives_no_key_and_gives_no_stack_the_key_of_another(
     }
     let story = "stateful production staging; load-env-file staging 0; release staging 2; edit-key production 0; \
                  release production 1; roll-back production 2; redeploy staging 5; set-secret staging 1; \
-                 set-key staging 2; unset-key staging 0; stop production 3; down staging 1; roll-back staging 4";
+                 set-key staging 2; unset-key staging 0; stop production 3; down staging 1; roll-back staging 4; \
+                 set-key production 3; mislay-env-file production 2; release production 0";
     if let Some(failure) = play::<Clones>(&story.parse().unwrap()) {
         panic!("{}", failure.report());
     }

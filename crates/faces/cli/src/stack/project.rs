@@ -119,19 +119,15 @@ impl Project {
         }
         let (values, env_files) = (self.translation.digests_of_values(), folder.relative(env_files));
         self.bundle.edited = folder.last_deploy().map(|last| last.edited(&values));
-        let mut deploy = LastDeploy {
+        let last = folder.last_deploy().cloned().unwrap_or_default();
+        let deploy = LastDeploy {
             stack: self.bundle.name.clone(),
             swarm: folder.known.swarm.clone(),
             swarm_flag: api.swarm.flag.clone(),
-            env_files: env_files.clone(),
-            values,
+            env_files: if self.bundle.lacks_env_files { last.env_files } else { env_files.clone() },
+            // A value that is missing now, and comes back unchanged, is no edit.
+            values: last.values.into_iter().chain(values).collect(),
         };
-        // The values of a file that comes back are no edits.
-        if self.bundle.lacks_env_files {
-            let last = folder.last_deploy().cloned().unwrap_or_default();
-            deploy.values = last.values.into_iter().chain(deploy.values).collect();
-            deploy.env_files = last.env_files;
-        }
         self.bundle.project = Some(StackProject { env_files, ..folder.project });
         self.memory = Some((folder.last_deploys, deploy));
     }
