@@ -125,9 +125,6 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
         .changes
         .extend(chores::edit_pulled(&present, |pulled| pulled.retain(|name| !is_released(name))));
     last.admitted.batch.changes.extend(beside);
-    if changes_variables {
-        last.admitted.batch.changes.extend(variables::retry_refused_commit(request.view, present.name));
-    }
     last.admitted.batch.changes.extend(projects::remember(request.view, requested));
     effects.is_tried = last.admitted.revisions().any(|revision| revision.is_tried);
     warnings.append(&mut last.admitted.reply.warnings);

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use skep_model::data::volume::database::Database;
 use skep_model::deploys::automation::cron::is_one_off;
-use skep_model::deploys::stack::git::{GitSource, GitStatus};
 use skep_model::deploys::stack::variables::{VariableChange, Variables, differences, name_at};
 use skep_model::deploys::stack::{Content, DataStep, Origin, Revision, Stack};
 use skep_model::resource::ResourceKey;
@@ -83,16 +82,7 @@ pub(crate) fn store(
         data_step: DataStep::default(),
         starts: Vec::new(),
     };
-    let mut step = revisions::propose(request, &present, &present.base(), draft)?;
-    step.admitted.batch.changes.extend(retry_refused_commit(view, stack));
-    Ok(steps::first_batch(request, vec![step]))
-}
-
-/// Makes the leader try the followed branch's refused commit again, which may have lacked a variable.
-pub(super) fn retry_refused_commit(view: &View, stack: &str) -> Option<Change> {
-    let source = view.get::<GitSource>(stack).filter(|source| !source.status.refusal.is_empty())?;
-    let untried = GitStatus { commit: String::new(), refusal: String::new(), is_asked: true, ..source.status.clone() };
-    Some(view.put(source.with_status(untried)))
+    Ok(steps::first_batch(request, vec![revisions::propose(request, &present, &present.base(), draft)?]))
 }
 
 /// A new revision would end a rollback or a restore halfway. A deploy that is under way goes on in it.

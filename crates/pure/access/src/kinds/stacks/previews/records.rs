@@ -210,10 +210,15 @@ fn follow(view: &View, preview: &str, production: &GitSource, branch: &str, push
 
 /// Has the commits tried again that a change of this stack's variables may help, also those whose try is under way.
 pub(crate) fn retry_refused(view: &View, stack: &str) -> Vec<Change> {
-    let Some(changed) = view.as_preview(stack) else { return Vec::new() };
-    let is_reached = |name: &str| name == stack || (changed.name == ALL && view.get::<Stack>(name).is_none());
-    let previews = view.previews_of(changed.production).filter(|preview| is_reached(preview.name));
-    let asked = previews.filter_map(|preview| view.get::<GitSource>(preview.name)).map(|source| {
+    let sources = match view.as_preview(stack) {
+        Some(changed) => {
+            let is_reached = |name: &str| name == stack || (changed.name == ALL && view.get::<Stack>(name).is_none());
+            let previews = view.previews_of(changed.production).filter(|preview| is_reached(preview.name));
+            Vec::from_iter(previews.filter_map(|preview| view.get::<GitSource>(preview.name)))
+        }
+        None => Vec::from_iter(view.get::<GitSource>(stack).filter(|source| !source.status.refusal.is_empty())),
+    };
+    let asked = sources.into_iter().map(|source| {
         let status = if source.status.refusal.is_empty() { source.status.clone() } else { GitStatus::default() };
         view.put(source.with_status(GitStatus { is_asked: true, ..status }))
     });
