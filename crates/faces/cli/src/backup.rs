@@ -22,7 +22,7 @@ use crate::volume::backups::{self, BackupArgs, RestoreArgs, SnapshotsArgs};
 use crate::{complete, volume};
 
 pub(crate) const EXAMPLES: &str = "Examples:
-  skep backup target set /mnt/backups --schedule @daily >recovery.key
+  skep backup target set /mnt/backups >recovery.key
   skep backup now
   skep backup status
   skep backup check                                                   start the application from its backup

@@ -36,7 +36,7 @@ pub enum TargetCommand {
     /// begins in the user's home; //PATH is absolute. With the present URL, the command changes only what its flags
     /// name.
     #[command(after_help = "Examples:
-  skep backup target set /mnt/backups --schedule @daily >recovery.key
+  skep backup target set /mnt/backups >recovery.key
   skep backup target set s3:https://s3.example.com/backups \\
     --access-key-file id --secret-key-file secret
   skep backup target set sftp://skep@nas.example.com/backups \\
@@ -82,6 +82,7 @@ pub struct SetArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     url: String,
     /// Schedule for all volumes without the label skep.backup: '30 2 * * *' (UTC), @daily, '@every 6h' or off
+    /// [default: daily, for the swarm's first target]
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     schedule: Option<String>,
     /// Retention for all volumes without the label skep.backup.keep [default: last=10,daily=7,weekly=4,monthly=6]
@@ -152,19 +153,28 @@ async fn set(api: &Api, arguments: SetArgs) -> anyhow::Result<()> {
     }
 }
 
-/// This machine makes the key, so that a lost answer does not lose it.
+/// The user has the new key before the swarm has heard of it, so a lost client cannot take it along.
 async fn change_key(daemon: &Daemon) -> anyhow::Result<()> {
     daemon.announce()?;
+    let api = Api::of(daemon)?;
+    api.get::<TargetRow>(TARGET).await?;
     let key = RecoveryKey::new(rand::random());
     let request = KeyChange { recovery_key: key.printable().expose().to_owned() };
-    let answer = put_key_when_idle(&Api::of(daemon)?, &request).await;
-    let TargetSet { warnings, .. } = answer.map_err(|error| match refusal(&error) {
-        Some(status) if status.is_client_error() => error,
-        _ => error.context(format!("the key may be {} now: run this command again", request.recovery_key)),
-    })?;
+    let printed = writeln!(io::stdout(), "{}", request.recovery_key).map_err(anyhow::Error::from);
+    printed
+        .and_then(|()| recovery_copy::offer(&key))
+        .context("nothing was changed, because the new key cannot be saved")?;
+    let TargetSet { warnings, .. } =
+        put_key_when_idle(&api, &request).await.map_err(|error| match refusal(&error) {
+            Some(status) if status.is_client_error() => {
+                recovery_copy::end_offer(&key);
+                error.context("the printed key is NOT the swarm's")
+            }
+            _ => error.context("the swarm may still take the printed key: keep both keys, and run this command again"),
+        })?;
     eprintln!("All backups have the new recovery key. Keep it outside the swarm: it is shown only now.");
     consent::explain(&warnings);
-    hand_over(&key)
+    recovery_copy::update(&key)
 }
 
 async fn put_key_when_idle(api: &Api, request: &KeyChange) -> anyhow::Result<TargetSet> {

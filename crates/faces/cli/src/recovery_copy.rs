@@ -30,6 +30,24 @@ pub(crate) fn store(file: &Path, key: &RecoveryKey) -> anyhow::Result<()> {
     known_swarms::store(file, format!("{}\n", key.printable().expose()).as_bytes())
 }
 
+fn offered_path(file: &Path) -> PathBuf {
+    file.with_added_extension("next")
+}
+
+/// Stores a key that the swarm is about to be asked to take, if this machine has a copy of the present one.
+pub(crate) fn offer(key: &RecoveryKey) -> anyhow::Result<()> {
+    let Some(file) = USED_SWARM.get().map(|swarm| path(swarm)).filter(|file| file.exists()) else { return Ok(()) };
+    store(&offered_path(&file), key)
+}
+
+/// Removes the file of [`offer`], once the swarm has taken or refused that key. A file that stays does no harm.
+pub(crate) fn end_offer(key: &RecoveryKey) {
+    let file = USED_SWARM.get().map(|swarm| offered_path(&path(swarm)));
+    if let Some(file) = file.filter(|file| read_recovery_key(file).is_ok_and(|offered| offered == *key)) {
+        let _ = std::fs::remove_file(file);
+    }
+}
+
 /// Stores the swarm's new key, if this machine has a copy of its old one.
 pub(crate) fn update(key: &RecoveryKey) -> anyhow::Result<()> {
     let Some(file) = USED_SWARM.get().map(|swarm| path(swarm)).filter(|file| file.exists()) else { return Ok(()) };
@@ -37,6 +55,7 @@ pub(crate) fn update(key: &RecoveryKey) -> anyhow::Result<()> {
         store(&file, key)?;
         eprintln!("{} has the new key. Replace your other copies now.", file.display());
     }
+    end_offer(key);
     Ok(())
 }
 
@@ -44,6 +63,12 @@ pub(crate) fn update(key: &RecoveryKey) -> anyhow::Result<()> {
 pub(crate) async fn warn_if_outdated(api: &Api) {
     let Some(file) = USED_SWARM.get().map(|swarm| path(swarm)).filter(|file| file.exists()) else { return };
     let Ok(TargetRow { key_fingerprint, .. }) = api.get("/skep/backup-target").await else { return };
+    // A change that has lost its client may have ended since.
+    if let Some(taken) = read_recovery_key(&offered_path(&file)).ok().filter(|key| key.fingerprint() == key_fingerprint)
+        && let Err(error) = update(&taken)
+    {
+        eprintln!("WARNING: cannot move the swarm's key from {}: {error}", offered_path(&file).display());
+    }
     let is_present = read_recovery_key(&file).is_ok_and(|key| key.fingerprint() == key_fingerprint);
     // An older release does not say.
     if !is_present && !key_fingerprint.is_empty() {

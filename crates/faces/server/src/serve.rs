@@ -48,6 +48,7 @@ impl Server {
         let app = App::new(state.clone());
         monitor::start(&state);
         deploys::start(&state);
+        tokio::spawn(state.stop().clone().run_until_cancelled_owned(state.node().clone().change_recovery_keys()));
         let mut loops = tokio::task::JoinSet::new();
         for listener in listeners {
             let (app, max_connections) = match listener {

@@ -25,6 +25,7 @@ use crate::kinds::identities::sessions;
 use crate::kinds::recovery::backup_target;
 use crate::kinds::recovery::backups;
 use crate::kinds::recovery::cancel;
+use crate::kinds::recovery::key_change;
 use crate::kinds::recovery::protections;
 use crate::kinds::recovery::rehearsals;
 use crate::kinds::recovery::restores;
@@ -156,7 +157,7 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::CancelVolumeWork { name } => cancel::cancel(request, name),
         Intent::SetBackupTarget(requested) => backup_target::set(request, requested),
         Intent::RemoveBackupTarget(slot) => backup_target::remove(request, *slot),
-        Intent::ChangeRecoveryKey(key) => backup_target::change_key(request, key),
+        Intent::ChangeRecoveryKey(key) => key_change::begin(request, key),
         Intent::BackUp(selection) => backups::start(request, selection, false),
         Intent::BackUpSmaller(selection) => backups::start(request, selection, true),
         Intent::SetProtection(requested) => protections::set(request, requested),

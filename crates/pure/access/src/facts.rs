@@ -44,7 +44,6 @@ pub struct Facts {
     pub join_token: Option<NewJoinToken>,
     pub proxy_problems: Option<Vec<String>>,
     pub target_content: Option<TargetContent>,
-    pub has_added_key: bool,
     /// The repositories of the swarm's backup target that were asked for so far.
     pub listings: Option<Vec<Listing>>,
 }
@@ -77,8 +76,6 @@ pub enum FactRequest {
     TryProxySettings(Labels),
     /// Opens or creates the repository of the swarm's state, and writes to it: [`Facts::target_content`].
     ProbeTarget { target: Box<Target>, key: RecoveryKey },
-    /// Lets this key open the swarm's targets, too: [`Facts::has_added_key`].
-    AddRecoveryKey(RecoveryKey),
     /// Adds a listing for each of these volumes to [`Facts::listings`]. Without names: for all in the target.
     ListSnapshots(TargetSlot, Vec<String>),
     /// The same for all repositories. A target that does not answer gives one listing with that problem.

@@ -209,6 +209,7 @@ impl Intent {
                 | Self::Chore(_)
                 | Self::ReservePreview { .. }
                 | Self::FollowBranches { .. }
+                | Self::ChangeRecoveryKey(_)
         )
     }
 }

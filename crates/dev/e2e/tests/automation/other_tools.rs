@@ -12,7 +12,7 @@ fn the_commands_of_docker_volume_backup_and_ofelia_run_after_the_switch() {
     let back_up = || swarm.sh("skep volume backup --stack app");
     let take_steps = || swarm.sh("docker exec app_db.1 sh -c 'xargs </dev/shm/steps; : >/dev/shm/steps'").ok();
     swarm.sh("docker exec app_db.1 sh -c 'umask 0; touch /dev/shm/steps'").ok();
-    swarm.sh("mkdir backups; skep backup-target set $PWD/backups").ok();
+    swarm.sh("mkdir backups; skep backup-target set $PWD/backups --schedule off").ok();
     back_up().ok();
     assert_eq!(take_steps(), "");
 

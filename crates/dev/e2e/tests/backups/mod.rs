@@ -6,6 +6,7 @@ mod dumps;
 mod failures;
 mod files;
 mod images;
+mod key_changes;
 mod owners;
 mod policies;
 mod postgresql;

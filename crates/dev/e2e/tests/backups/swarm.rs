@@ -31,10 +31,12 @@ impl Swarm {
         Some(swarm)
     }
 
-    /// Sets the target, and writes its new recovery key to the file `key`.
+    /// Sets the target, and writes its new recovery key to the file `key`. It has a schedule only if `arguments` name
+    /// one, so that no backup comes by the time of day.
     #[track_caller]
     pub(crate) fn set_target(&self, arguments: &str) {
-        self.sh(&format!("skep backup-target set {arguments} >key")).ok();
+        let schedule = if arguments.contains("--schedule") { "" } else { "--schedule off" };
+        self.sh(&format!("skep backup-target set {arguments} {schedule} >key")).ok();
     }
 
     /// Creates a service with `volume` at `/data`, and waits until it runs. `rest` has further flags, the image and the

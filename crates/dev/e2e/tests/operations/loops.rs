@@ -5,7 +5,7 @@ use skep_e2e::shell::Shell;
 
 use crate::operations::setup::{CREATE, Inbox};
 
-const LOOPS: [&str; 17] = [
+const LOOPS: [&str; 18] = [
     "alerts",
     "certificates",
     "check-command",
@@ -18,6 +18,7 @@ const LOOPS: [&str; 17] = [
     "image-updates",
     "kubernetes-cleanup",
     "managers",
+    "recovery-key",
     "root-rotation",
     "run-output",
     "scheduled-commands",

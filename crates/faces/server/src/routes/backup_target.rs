@@ -6,8 +6,9 @@ use axum::extract::State;
 use skep_access::{Intent, NO_BACKUP_TARGET, Selection, SnapshotQuery, TargetAddress, TargetRequest, VisibleSnapshots};
 use skep_api::backup::{KeyChange, SetTargetRequest, SnapshotList, TargetAccess, TargetSet};
 use skep_api::volume_home::Effect;
-use skep_model::data::backup::{RecoveryKey, TargetSlot};
+use skep_model::data::backup::{KeyChangeStep, RecoveryKey, RecoveryKeyChange, TargetSlot};
 use skep_model::monitoring::overview::TargetRow;
+use skep_model::resource::ONLY;
 use skep_monitor::runs::listed_snapshot;
 use skep_node::node_error;
 use skep_os::clock::now;
@@ -97,13 +98,21 @@ async fn change_key(
 ) -> Result<Json<TargetSet>> {
     const OLD_KEY: &str = "Whoever has kept the old key, and can still read the target, can work out the volumes' own \
         keys. So change the target's credentials, too.";
+    const POLL: std::time::Duration = std::time::Duration::from_millis(20);
     let key = match body.recovery_key.as_str() {
         "" => RecoveryKey::new(rand::random()),
         text => text.parse()?,
     };
-    let before = state.node().view()?;
     admission.write(Intent::ChangeRecoveryKey(key.clone())).await?;
-    let mut warnings = state.node().end_old_recovery_keys(&before, &key).await;
+    let mut warnings = loop {
+        let view = state.node().view()?;
+        match view.get::<RecoveryKeyChange>(ONLY).filter(|record| record.spec.new == key).map(|record| record.status) {
+            Some(KeyChangeStep::AddingNew | KeyChangeStep::RemovingOld { .. }) => tokio::time::sleep(POLL).await,
+            Some(KeyChangeStep::Done { warnings }) => break warnings.clone(),
+            Some(KeyChangeStep::Failed { reason }) => return Err(ApiError::invalid(reason.clone())),
+            None => return Err(ApiError::invalid("somebody has changed the key again: get it from them")),
+        }
+    };
     warnings.push(OLD_KEY.to_owned());
     Ok(Json(TargetSet { recovery_key: key.printable().expose().to_owned(), warnings }))
 }

@@ -81,6 +81,16 @@ fn a_target_in_use_gets_new_settings_but_is_neither_replaced_nor_removed() {
 }
 
 #[test]
+fn a_first_target_means_daily_backups_unless_its_owner_says_otherwise() {
+    for (given, expected) in [("", Some("@daily")), ("@hourly", Some("@hourly")), ("off", None)] {
+        let mut swarm = Swarm::new();
+        swarm.ask(ADMIN, &set("/backups", |requested| requested.schedule = given.into())).unwrap();
+        swarm.ask(ADMIN, &set("/backups", |_| ())).unwrap();
+        assert_eq!(stored(&swarm).schedule, expected.map(|text| text.parse().unwrap()));
+    }
+}
+
+#[test]
 fn a_schedule_without_a_target_is_warned_of() {
     let told = |mut swarm: Swarm, schedule: &str| {
         let scheduled =

@@ -210,7 +210,6 @@ impl Swarm {
                     _ => TargetContent::New,
                 });
             }
-            FactRequest::AddRecoveryKey(_) => facts.has_added_key = true,
             FactRequest::ListSnapshots(_, names) => facts.listings.get_or_insert_default().extend(self.listings(names)),
             FactRequest::TryToListSnapshots(_) => facts.listings = Some(self.listings(Vec::new())),
             FactRequest::MakeSwarmKeys { .. } | FactRequest::MakeJoinToken { .. } => {

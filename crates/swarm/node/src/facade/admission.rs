@@ -191,10 +191,6 @@ impl Node {
             FactRequest::ProbeTarget { target, key } => {
                 facts.target_content = Some(self.probe_backup_target(*target, key).await?);
             }
-            FactRequest::AddRecoveryKey(key) => {
-                Box::pin(self.add_recovery_key(view, &key)).await?;
-                facts.has_added_key = true;
-            }
             FactRequest::TryToListSnapshots(slot) => {
                 let unknown =
                     |error: NodeError| vec![Listing { problem: Some(error.to_string()), ..Listing::default() }];

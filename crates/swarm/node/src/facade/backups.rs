@@ -38,27 +38,6 @@ impl Node {
         self.inner.host().backups.queries.probe(target, &key).await
     }
 
-    /// Lets a new key open the swarm's targets, beside the present one.
-    pub(super) async fn add_recovery_key(&self, view: &View, key: &RecoveryKey) -> Result<()> {
-        for present in view.all::<BackupTarget>() {
-            self.inner.host().backups.queries.change_key(present.spec, key, false).await?;
-        }
-        Ok(())
-    }
-
-    /// Removes the keys that the targets had in `before`, once the swarm uses `key`. Returns warnings.
-    #[boxed]
-    pub async fn end_old_recovery_keys(&self, before: &View, key: &RecoveryKey) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for old in before.all::<BackupTarget>().map(|stored| stored.spec) {
-            match self.inner.host().backups.queries.change_key(old, key, true).await {
-                Ok(problems) => warnings.extend(problems),
-                Err(error) => warnings.push(format!("The old key still opens {}: {error}.", old.target)),
-            }
-        }
-        warnings
-    }
-
     fn backup_target(&self, slot: TargetSlot) -> Result<BackupTarget> {
         let stored = self.view()?.backup_target(slot).map(|stored| stored.spec.clone());
         stored.ok_or_else(|| {

@@ -13,6 +13,7 @@ mod doctor;
 mod images;
 mod info;
 mod join_tokens;
+mod key_change;
 mod kubernetes;
 mod listeners;
 mod logs;

@@ -24,6 +24,9 @@ pub const NO_BACKUP_TARGET: &str =
 pub const REHEARSAL: &str =
     "this swarm is a rehearsal, and only reads its backup target; `skep backup end-rehearsal` makes it production";
 
+/// The schedule of a swarm's first target, unless its owner names one.
+const USUAL_SCHEDULE: &str = "@daily";
+
 pub(crate) fn find(view: &View, slot: TargetSlot) -> Result<&BackupTarget> {
     check_has_homes(view)?;
     let missing = if slot.is_first() { NO_BACKUP_TARGET } else { "the swarm has no second backup target" };
@@ -82,6 +85,12 @@ pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Ad
     if other.is_some_and(|other| other.key == wanted.key) {
         warnings.push("The same recovery key opens both targets.".to_owned());
     }
+    if present.is_none() && slot.is_first() && requested.schedule.is_empty() {
+        warnings.push(
+            "Volumes are backed up daily; --schedule changes that. `skep backup now` makes the first backup."
+                .to_owned(),
+        );
+    }
     warnings.extend(pitfalls(view, slot, &wanted));
 
     let place = wanted.target.to_string();
@@ -97,30 +106,6 @@ pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Ad
     Ok(admitted)
 }
 
-/// The targets get the new key before the swarm uses it. The caller then removes the old one from them.
-pub(crate) fn change_key(request: &Request<'_>, key: &RecoveryKey) -> Result<Admitted> {
-    let view = request.view;
-    let first = find(view, TargetSlot::First)?;
-    if view.is_rehearsal() {
-        return Err(Denied::BadRequest(REHEARSAL.to_owned()));
-    }
-    let slots = [TargetSlot::First, TargetSlot::Second];
-    let targets = Vec::from_iter(slots.into_iter().filter_map(|slot| Some((slot, stored(view, slot)?))));
-    if targets.iter().any(|(_, target)| target.key == *key) {
-        return Err(Denied::BadRequest("that is the present recovery key".to_owned()));
-    }
-    if let Some(name) = targets.iter().find_map(|(slot, _)| volume_in_work(view, *slot)) {
-        return Err(Denied::Busy(format!("the backup target is in use for {name}: try again when that has ended")));
-    }
-    if !request.facts.has_added_key {
-        return Err(Denied::Lacks(FactRequest::AddRecoveryKey(key.clone())));
-    }
-    let changes = targets.into_iter().map(|(slot, target)| {
-        view.put(Resource::new(slot.resource_name(), BackupTarget { key: key.clone(), ..target.clone() }))
-    });
-    Ok(request.admit_as("backup-target.change-key", first.target.to_string(), changes.collect()))
-}
-
 /// The same place keeps its key. The schedule and the retention belong to the data, so they also go to a new place.
 fn settings(
     requested: &TargetRequest,
@@ -134,9 +119,12 @@ fn settings(
         text => text.parse()?,
     };
     let schedule = match requested.schedule.as_str() {
-        "" => present.and_then(|present| present.schedule.clone()),
+        "" if present.is_some() || !requested.slot.is_first() => present.and_then(|present| present.schedule.clone()),
         "off" => None,
-        text => Some(text.parse().map_err(|problem| Invalid(format!("invalid schedule {text:.200}: {problem}")))?),
+        given => {
+            let text = if given.is_empty() { USUAL_SCHEDULE } else { given };
+            Some(text.parse().map_err(|problem| Invalid(format!("invalid schedule {text:.200}: {problem}")))?)
+        }
     };
     let retention = match requested.retention.as_str() {
         "" => present.map_or(Retention::USUAL, |present| present.retention),
@@ -196,7 +184,7 @@ fn left_behind(old: &BackupTarget) -> String {
 }
 
 /// An upkeep that nobody waits for does not count: the leader ends it with its target.
-fn volume_in_work(view: &View, slot: TargetSlot) -> Option<String> {
+pub(super) fn volume_in_work(view: &View, slot: TargetSlot) -> Option<String> {
     let counts = |run: &BackupRun| run.slot == slot && (run.is_requested || !matches!(run.work, Work::Upkeep(_)));
     let mut under_way = view.all::<BackupRun>().filter(|run| counts(run.spec) && !run.status.stage.has_ended());
     under_way.find_map(|run| run.spec.work.volumes().pop_first().map(str::to_owned))

@@ -4,6 +4,7 @@
 pub(crate) mod backup_target;
 pub(crate) mod backups;
 pub(crate) mod cancel;
+pub(crate) mod key_change;
 pub(crate) mod protections;
 pub(crate) mod rehearsals;
 pub(crate) mod restores;
