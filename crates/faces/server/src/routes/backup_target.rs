@@ -1,8 +1,11 @@
 //! API routes that configure the swarm's *backup target*, the storage to which backups are written, and list the
 //! snapshots there. Docker has no such routes.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::State;
+use axum::http::StatusCode;
 use skep_access::{Intent, NO_BACKUP_TARGET, Selection, SnapshotQuery, TargetAddress, TargetRequest, VisibleSnapshots};
 use skep_api::backup::{KeyChange, SetTargetRequest, SnapshotList, TargetAccess, TargetSet};
 use skep_api::volume_home::Effect;
@@ -21,6 +24,9 @@ use crate::state::ServerState;
 
 /// Size limit of a body with a target's address and keys.
 pub(super) const TARGET_BYTES: usize = 32 << 10;
+
+/// Time for which a request waits for a change of the key. It ends before the CLI gives up, and the change goes on.
+const KEY_CHANGE_PATIENCE: Duration = Duration::from_mins(14);
 
 pub(super) const SECOND: &str = "With `1`, the second target is meant.";
 
@@ -98,23 +104,31 @@ async fn change_key(
 ) -> Result<Json<TargetSet>> {
     const OLD_KEY: &str = "Whoever has kept the old key, and can still read the target, can work out the volumes' own \
         keys. So change the target's credentials, too.";
-    const POLL: std::time::Duration = std::time::Duration::from_millis(20);
     let key = match body.recovery_key.as_str() {
         "" => RecoveryKey::new(rand::random()),
         text => text.parse()?,
     };
     admission.write(Intent::ChangeRecoveryKey(key.clone())).await?;
-    let mut warnings = loop {
+    let ended = tokio::time::timeout(KEY_CHANGE_PATIENCE, await_key_change(&state, &key)).await;
+    let mut warnings = ended.map_err(|_| {
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the change has not ended yet: see `skep backup status`")
+    })??;
+    warnings.push(OLD_KEY.to_owned());
+    Ok(Json(TargetSet { recovery_key: key.printable().expose().to_owned(), warnings }))
+}
+
+/// Waits until the leader has ended the change to this key, and returns its warnings.
+async fn await_key_change(state: &ServerState, key: &RecoveryKey) -> Result<Vec<String>> {
+    const POLL: Duration = Duration::from_millis(20);
+    loop {
         let view = state.node().view()?;
-        match view.get::<RecoveryKeyChange>(ONLY).filter(|record| record.spec.new == key).map(|record| record.status) {
+        match view.get::<RecoveryKeyChange>(ONLY).filter(|record| record.spec.new == *key).map(|record| record.status) {
             Some(KeyChangeStep::AddingNew | KeyChangeStep::RemovingOld { .. }) => tokio::time::sleep(POLL).await,
-            Some(KeyChangeStep::Done { warnings }) => break warnings.clone(),
+            Some(KeyChangeStep::Done { warnings }) => return Ok(warnings.clone()),
             Some(KeyChangeStep::Failed { reason }) => return Err(ApiError::invalid(reason.clone())),
             None => return Err(ApiError::invalid("somebody has changed the key again: get it from them")),
         }
-    };
-    warnings.push(OLD_KEY.to_owned());
-    Ok(Json(TargetSet { recovery_key: key.printable().expose().to_owned(), warnings }))
+    }
 }
 
 async fn remove(admission: Admission, query: Params) -> Result<Json<Effect>> {
