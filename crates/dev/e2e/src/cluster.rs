@@ -38,6 +38,12 @@ impl Lab {
         leader.expect("eventually saw one")
     }
 
+    /// Returns how often a manager has become the leader, by the daemons' logs. A loaded machine adds elections.
+    pub fn elections(&self) -> usize {
+        let logs = (1..=self.size()).map(|node| crate::daemon_log(self.socket(node).as_ref()));
+        logs.map(|log| log.matches(" leading term=").count()).sum()
+    }
+
     /// Waits until `docker node ls`, asked through `through`, shows this status for a node: `Ready` or `Down`.
     #[track_caller]
     pub fn await_node(&self, through: usize, node: usize, status: &str) {

@@ -164,13 +164,17 @@ pub struct Lab {
     clients: Clients,
 }
 
+/// Returns the log of the daemon with this socket, or nothing if it has none.
+fn daemon_log(socket: &Path) -> String {
+    let log = socket.parent().and_then(Path::parent).map(|host| host.join("daemon.log"));
+    log.and_then(|log| std::fs::read_to_string(log).ok()).unwrap_or_default()
+}
+
 impl Drop for Lab {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for (name, _, socket) in &self.hosts {
-                let log = Path::new(socket).parent().and_then(Path::parent).map(|p| p.join("daemon.log"));
-                let text = log.and_then(|p| std::fs::read_to_string(p).ok()).unwrap_or_default();
-                eprintln!("--- the end of {name}'s daemon log\n{}", last_lines(&text));
+                eprintln!("--- the end of {name}'s daemon log\n{}", last_lines(&daemon_log(Path::new(socket))));
             }
         }
         let links = self.hosts.first().map(|(_, address, _)| leftovers::links(address)).unwrap_or_default();

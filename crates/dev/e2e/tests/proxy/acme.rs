@@ -71,6 +71,7 @@ fn router(name: &str, host: &str, resolver: &str) -> String {
 fn each_challenge_gives_all_hosts_a_certificate_by_one_order() {
     let Some(swarm) = Swarm::start(3, 0) else { return };
     let [pebble, _names] = start(&swarm, 86_400);
+    let elections = swarm.lab.elections();
     swarm.sh("skep proxy set entrypoints.web.http.redirections.entrypoint.to=websecure; mv hook later").ok();
     swarm.create("a", 2, "-l skep.http=alpn.test");
     swarm.create("b", 2, &router("b", "http.test", "http"));
@@ -103,8 +104,11 @@ fn each_challenge_gives_all_hosts_a_certificate_by_one_order() {
     swarm.lab.change(2, "service update -d --label-add skep.http=alpn.test,later.test a");
     swarm.soon("TO=$NODE2 get --cacert root.pem https://later.test", "name=a");
     swarm.says("cat hook.log", "cleanup _acme-challenge.later.test.");
-    assert_eq!(pebble.seen().matches("Issued certificate").count(), 4);
-    assert_eq!(pebble.seen().matches("accounts in memory").count(), 1);
+    // A leader that loses an election cannot store what it has just got, so the next one asks again.
+    let unplanned = swarm.lab.elections().checked_sub(elections + 1).expect("an election follows the kill");
+    let count = |text| pebble.seen().matches(text).count();
+    assert!((4..=4 + 3 * unplanned).contains(&count("Issued certificate")), "{unplanned}: {}", pebble.seen());
+    assert!((1..=1 + unplanned).contains(&count("accounts in memory")), "{unplanned}: {}", pebble.seen());
 }
 
 #[test]
