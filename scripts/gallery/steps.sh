@@ -75,8 +75,12 @@ new_password() {
     skep backup restore --stack "$STACK" --yes
 }
 
+# The target is on the hosts' own disk, so the volumes never count as protected.
+has_proved() { skep backup status --format '{{.Proved}}' | grep -x "$1"; }
+
 backup() {
     skep backup now
+    [ -z "${DATABASE:-}" ] || soon has_proved 'database started'
     count_before=$expected
 }
 
@@ -92,6 +96,7 @@ dump() {
     deploy -f compose.yaml -f compose.override.yaml -f dump.yaml
     skep backup now --stack "$STACK"
     skep backup ls --format '{{.Consistency}}' | grep hook
+    soon has_proved 'dump loaded'
     write
     skep backup restore --stack "$STACK" --yes
     has_all_data

@@ -167,7 +167,17 @@ type SnapshotRow = Record<"Volume" | "ID" | "Moment" | "Host" | "Consistency" | 
 };
 type SnapshotFile = Record<"Path" | "Kind" | "Modified", string> & { Bytes: number };
 type DataRow = Record<
-  "Name" | "Kind" | "Stack" | "Node" | "Protection" | "Schedule" | "LastBackup" | "TriedAt" | "WouldLose" | "Note",
+  | "Name"
+  | "Kind"
+  | "Stack"
+  | "Node"
+  | "Protection"
+  | "Schedule"
+  | "LastBackup"
+  | "TriedAt"
+  | "Proved"
+  | "WouldLose"
+  | "Note",
   string
 >;
 type BackupCheckRow = { Stack: string; PassedAt: string; Progress: string; Failure: object | null; Summary: string };

@@ -8,6 +8,8 @@ use crate::{LATER, Lab, Ran, eventually, skep_binary};
 pub struct Shell {
     pub lab: Lab,
     pub folder: tempfile::TempDir,
+    /// A folder in memory, and so not on the hosts' disk. Scripts find it as `$OTHER_DISK`.
+    other_disk: tempfile::TempDir,
     variables: Vec<(String, String)>,
 }
 
@@ -17,6 +19,7 @@ impl Shell {
         (!lab.is_dockerd()).then(|| Self {
             lab,
             folder: tempfile::tempdir().expect("a temporary folder"),
+            other_disk: tempfile::tempdir_in("/dev/shm").expect("a temporary folder"),
             variables: Vec::new(),
         })
     }
@@ -33,7 +36,7 @@ impl Shell {
         let mut command = Command::new("sh");
         command.args(["-ec", &format!("{FUNCTIONS}\n{script}")]).current_dir(&self.folder).env_remove("DOCKER_CONTEXT");
         command.env("DOCKER_HOST", format!("unix://{}", self.lab.socket(1))).env("SKEP", skep_binary());
-        command.env("PATH", self.lab.clients.path());
+        command.env("PATH", self.lab.clients.path()).env("OTHER_DISK", self.other_disk.path());
         command.envs(self.variables.clone()).env("LAB", self.lab.name()).env("MACHINE", self.lab.machine_address());
         command.envs((1..=self.lab.size()).map(|node| (format!("NODE{node}"), self.lab.address(node))));
         command.envs(

@@ -215,8 +215,9 @@ fn backup(data: &DataRow) -> Row {
         name: data.name.clone(),
         state: data.protection.to_string(),
         tone,
+        // Data that has a backup, and is still not protected, needs the reason.
+        problem: if tone == Tone::Bad || age.is_some() { data.note.clone() } else { String::new() },
         details: age.map_or_else(|| "never backed up".to_owned(), |age| format!("backed up {age} ago")),
-        problem: if tone == Tone::Bad { data.note.clone() } else { String::new() },
     }
 }
 

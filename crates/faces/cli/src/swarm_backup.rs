@@ -33,8 +33,8 @@ pub enum BackupCommand {
     ///
     /// The backup has the services, secrets, configs, networks, nodes, join tokens and the root certificate with its
     /// key, as of one moment. It includes every write that was acknowledged before. The file is encrypted with the
-    /// passphrase, or without one with the unlock key if managers are locked (docker swarm update --autolock).
-    /// Otherwise everyone who has the file can read it. Any manager can make a backup.
+    /// passphrase. Without one, it is encrypted with the unlock key if managers are locked (docker swarm update
+    /// --autolock), or else with the recovery key of the backups. Any manager can make a backup.
     Export(ExportArgs),
     /// The same as export, but a context counts only if --context names it
     #[command(hide = true)]
@@ -69,14 +69,14 @@ pub struct ExportArgs {
 pub struct RestoreArgs {
     /// File to read; `-` is standard input
     #[arg(required_unless_present = "from")]
-    #[arg(conflicts_with_all = ["from", "recovery_key_file", "snapshot", "Credentials"])]
+    #[arg(conflicts_with_all = ["from", "snapshot", "Credentials"])]
     file: Option<PathBuf>,
     #[command(flatten)]
     seal: SealArgs,
     /// Read the backup from this target, written as for `skep backup target set`
     #[arg(long, value_name = "URL", requires = "recovery_key_file", conflicts_with = "SealArgs")]
     from: Option<String>,
-    /// File with the target's recovery key
+    /// File with the recovery key of the target, or of the swarm when the file was written
     #[arg(long, value_name = "FILE")]
     recovery_key_file: Option<PathBuf>,
     /// Id of a snapshot of _swarm in the target [default: the newest]
@@ -170,6 +170,7 @@ pub(crate) async fn run(mut daemon: Daemon, command: BackupCommand) -> anyhow::R
             let Some(file) = arguments.file.take() else { return restore_from_target(api, *arguments).await };
             let RestoreArgs {
                 seal,
+                recovery_key_file,
                 host: HostArgs { production, give_up, force, listen_addr, advertise_addr, data_path_addr },
                 ..
             } = *arguments;
@@ -178,13 +179,13 @@ pub(crate) async fn run(mut daemon: Daemon, command: BackupCommand) -> anyhow::R
                 [("listenAddr", listen_addr), ("advertiseAddr", advertise_addr), ("dataPathAddr", data_path_addr)];
             let given = query.iter().filter_map(|(name, value)| Some(format!("&{name}={}", value.as_ref()?)));
             let path = format!("/skep/restore?force={force}&production={production}{}", given.collect::<String>());
-            restore(&file, api, &seal, &path).await
+            restore(&file, api, key_header(&seal, recovery_key_file.as_deref())?, &path).await
         }
     }
 }
 
 /// Returns the value of `X-Skep-Key`, if there is a key.
-fn key_header(seal: &SealArgs) -> anyhow::Result<Option<String>> {
+fn key_header(seal: &SealArgs, recovery_key_file: Option<&Path>) -> anyhow::Result<Option<String>> {
     let read = |path: &Option<PathBuf>| {
         let Some(path) = path else { return Ok(String::new()) };
         let name = path.display().to_string();
@@ -196,19 +197,17 @@ fn key_header(seal: &SealArgs) -> anyhow::Result<Option<String>> {
         }
     };
     let (passphrase, unlock_key) = (read(&seal.passphrase_file)?, read(&seal.unlock_key_file)?);
-    if passphrase.is_empty() && unlock_key.is_empty() {
+    let recovery_key = recovery_key_file.map(read_recovery_key).transpose()?.map(|key| key.printable());
+    if passphrase.is_empty() && unlock_key.is_empty() && recovery_key.is_none() {
         return Ok(None);
     }
-    let json = serde_json::json!({ "Passphrase": passphrase, "UnlockKey": unlock_key });
+    let recovery_key = recovery_key.as_ref().map_or("", |key| key.expose());
+    let json = serde_json::json!({ "Passphrase": passphrase, "UnlockKey": unlock_key, "RecoveryKey": recovery_key });
     Ok(Some(URL_SAFE.encode(json.to_string())))
 }
 
-fn request(api: &Api, method: &str, path: &str, seal: &SealArgs) -> anyhow::Result<hyper::http::request::Builder> {
-    let mut request = api.head(method, path);
-    if let Some(key) = key_header(seal)? {
-        request = request.header("X-Skep-Key", key);
-    }
-    Ok(request)
+fn request(api: &Api, method: &str, path: &str, key: Option<String>) -> hyper::http::request::Builder {
+    key.into_iter().fold(api.head(method, path), |request, key| request.header("X-Skep-Key", key))
 }
 
 /// Parts of a backup's first line that the user sees.
@@ -250,7 +249,7 @@ async fn backup(file: &Path, api: &Api, seal: &SealArgs) -> anyhow::Result<()> {
     if to_stdout && std::io::stdout().is_terminal() {
         bail!("a backup is binary: name a file, or redirect the output");
     }
-    let response = api.send(request(api, "GET", "/skep/backup", seal)?.body(empty())?).await?;
+    let response = api.send(request(api, "GET", "/skep/backup", key_header(seal, None)?).body(empty())?).await?;
     if to_stdout {
         let header = receive(response, &mut std::io::stdout().lock()).await?;
         return print_summary(&header, "standard output");
@@ -298,6 +297,9 @@ fn print_summary((header, bytes): &(Vec<u8>, u64), place: &str) -> anyhow::Resul
         serde_json::Value::String(with) if with == "UnlockKey" => {
             eprintln!("Encrypted with the swarm's present unlock key (docker swarm unlock-key): keep the key, too.");
         }
+        with if with["Passphrase"]["is_recovery_key"] == true => {
+            eprintln!("Encrypted with the present recovery key of the backups: keep that key for as long as the file.");
+        }
         serde_json::Value::Object(with) if with.contains_key("Passphrase") => {
             eprintln!("Encrypted with the passphrase.");
         }
@@ -308,7 +310,7 @@ fn print_summary((header, bytes): &(Vec<u8>, u64), place: &str) -> anyhow::Resul
     Ok(())
 }
 
-async fn restore(file: &Path, api: &Api, seal: &SealArgs, path: &str) -> anyhow::Result<()> {
+async fn restore(file: &Path, api: &Api, key: Option<String>, path: &str) -> anyhow::Result<()> {
     let input: Box<dyn AsyncRead + Send + Unpin> = if file == Path::new("-") {
         let stdin = system::unbuffered(std::io::stdin()).context("cannot read standard input")?;
         Box::new(tokio::fs::File::from_std(stdin))
@@ -321,7 +323,7 @@ async fn restore(file: &Path, api: &Api, seal: &SealArgs, path: &str) -> anyhow:
         progress.add(part.len());
         Frame::data(part)
     });
-    let request = request(api, "POST", path, seal)?.body(StreamBody::new(parts).boxed_unsync())?;
+    let request = request(api, "POST", path, key).body(StreamBody::new(parts).boxed_unsync())?;
     let answer = api.send(request).await?.into_body().collect().await?.to_bytes();
     let node_id: String = serde_json::from_slice(&answer).context("cannot parse the daemon's response")?;
     print_restored(api, &node_id).await;

@@ -42,7 +42,7 @@ test("buttons follow the role at once, and a new password ends the session", asy
   await follow("shop_db");
   await follow("Terminal");
   await sees("/ #", ".xterm-rows");
-  sh("mkdir target; skep backup target set $PWD/target");
+  sh("mkdir target; skep backup target set $PWD/target --schedule off");
   await open("Backups");
   await sees("There are no recent runs");
   await sees("Set policy");

@@ -161,7 +161,7 @@ test("nodes are labelled, drained and promoted, and the audit log says by whom",
 });
 
 test("a target is set, and a volume is backed up to it and restored", async () => {
-  const folder = `${sh("mkdir target; pwd")}/target`;
+  const folder = `${sh("ln -s $OTHER_DISK target; pwd")}/target`;
   sh(`${CREATE} --name notes --label skep.volume.standby=1s --mount src=notes,dst=/data --init busybox sleep 1d`);
   await open("Backups");
   await press("Set the target");

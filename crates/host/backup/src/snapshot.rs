@@ -1,7 +1,7 @@
 //! Reads and writes the metadata that skep adds to restic's snapshot file, such as its tags and description. Every
 //! later release must be able to read this metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
@@ -50,6 +50,8 @@ struct Description {
     images: Vec<SavedImage>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     unsaved_images: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    excluded: BTreeSet<String>,
 }
 
 impl Description {
@@ -74,7 +76,9 @@ fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
         began_at,
         images,
         unsaved_images,
+        excluded,
         release: _,
+        is_on_own_disk: _,
     } = details.clone();
     serde_json::to_string(&Description {
         swarm,
@@ -91,6 +95,7 @@ fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
         began_at,
         images,
         unsaved_images,
+        excluded,
         disk_bytes,
     })
     .map_err(Error::internal)
@@ -155,6 +160,7 @@ pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
         began_at,
         images,
         unsaved_images,
+        excluded,
         disk_bytes: _,
     } = Description::of(file);
     let nanoseconds = file.time.timestamp().as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into());
@@ -178,7 +184,9 @@ pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
             began_at,
             images,
             unsaved_images,
+            excluded,
             release: String::new(),
+            is_on_own_disk: false,
         },
         files: file.summary.as_ref().map_or(0, |summary| summary.total_files_processed),
         bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),

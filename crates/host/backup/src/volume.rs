@@ -29,7 +29,7 @@ pub(crate) struct Volume {
 
 impl Volume {
     pub(crate) fn open(location: &Path, scope: Scope, watch: &Watch) -> Result<Self> {
-        let location = location.parent().filter(|_| matches!(scope, Scope::File(_))).unwrap_or(location);
+        let location = location.parent().filter(|_| scope.is_file()).unwrap_or(location);
         let open = || {
             let root = rustix::fs::open(location, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
             Ok(Self {

@@ -3,6 +3,7 @@
 //! A container can swap a folder for a link during the walk. So each entry is named relative to its open folder, and no
 //! link is followed.
 
+use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, OsStr, OsString};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -99,30 +100,37 @@ pub(crate) enum Writers {
     Frozen,
 }
 
-/// The entries of the root that belong to a backup.
-#[derive(Clone, Debug)]
-pub(crate) enum Scope {
-    All,
-    /// A folder of the host, without the copies that restores have set aside in it.
-    Folder,
-    /// A single file of the host.
-    File(OsString),
+/// The entries that belong to a backup.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scope {
+    /// The name of a single file of the host.
+    only: Option<OsString>,
+    /// True for a folder of the host, in which restores set copies aside.
+    is_folder: bool,
+    excluded: BTreeSet<PathBuf>,
 }
 
 impl Scope {
     pub(crate) fn of(details: &Details, path: &Path) -> Self {
-        match path.file_name() {
-            Some(name) if details.is_file => Self::File(name.to_owned()),
-            _ if details.folder.is_some() => Self::Folder,
-            _ => Self::All,
+        Self {
+            only: path.file_name().filter(|_| details.is_file).map(OsStr::to_owned),
+            is_folder: details.folder.is_some(),
+            excluded: details.excluded.iter().map(PathBuf::from).collect(),
         }
     }
 
-    fn has(&self, name: &CStr) -> bool {
-        match self {
-            Self::All => true,
-            Self::Folder => !name.to_bytes().starts_with(ASIDE_PREFIX.as_bytes()),
-            Self::File(only) => only.as_bytes() == name.to_bytes(),
+    pub(crate) fn is_file(&self) -> bool {
+        self.only.is_some()
+    }
+
+    /// `folder` is the path of the entry's folder within the volume.
+    fn has(&self, folder: &Path, name: &CStr) -> bool {
+        let name = OsStr::from_bytes(name.to_bytes());
+        let is_in_root = folder.as_os_str().is_empty();
+        match &self.only {
+            Some(only) if is_in_root => only == name,
+            _ if is_in_root && self.is_folder && name.as_bytes().starts_with(ASIDE_PREFIX.as_bytes()) => false,
+            _ => self.excluded.is_empty() || !self.excluded.contains(&folder.join(name)),
         }
     }
 }
@@ -163,7 +171,7 @@ impl Walk {
                 name = c".".to_owned();
                 stat = Stat::of(&folder)?.0;
                 let mut names = names_in(&folder)?;
-                names.retain(|name| !path.as_os_str().is_empty() || self.scope.has(name));
+                names.retain(|name| self.scope.has(path, name));
                 let names = names.into_iter();
                 self.levels.push(Level { folder: folder.clone(), path: path.to_owned(), names });
             }
@@ -239,7 +247,7 @@ mod tests {
             fs::write(folder.path().join(name), name).unwrap();
         }
         let root = Arc::new(File::open(folder.path().join("v")).unwrap().into());
-        let mut walk = Walk::new(root, Path::new("v"), writers, Scope::All, &Watch::default());
+        let mut walk = Walk::new(root, Path::new("v"), writers, Scope::default(), &Watch::default());
         assert_eq!(walk.next().unwrap().unwrap().path, Path::new(""));
         (folder, walk)
     }

@@ -52,6 +52,17 @@ pub fn file_system(path: &Path) -> FileSystem {
     }
 }
 
+/// Whether two paths are on one disk: in one file system, or in partitions of one device.
+pub fn are_on_one_disk(one: &Path, other: &Path) -> bool {
+    let disk_of = |path: &Path| {
+        let device = rustix::fs::stat(path).ok()?.st_dev;
+        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let entry = std::path::PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
+        if entry.join("partition").exists() { entry.join("..").canonicalize().ok() } else { Some(entry) }
+    };
+    disk_of(one).is_some_and(|disk| Some(disk) == disk_of(other))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

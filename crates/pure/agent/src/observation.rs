@@ -66,6 +66,8 @@ pub struct Started {
     pub anonymous_volumes: Vec<String>,
     /// Paths of newer files of its image that its volumes cover.
     pub hidden_files: Vec<String>,
+    /// Id of its image, if no registry is known to have that.
+    pub unpublished_image: Option<String>,
 }
 
 /// TCP ports to which the mesh sends connections. There is no way to see whether a program waits for datagrams.

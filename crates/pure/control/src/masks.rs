@@ -4,7 +4,7 @@
 //! release that does not hide them itself.
 
 use skep_model::NodeId;
-use skep_model::data::backup::JobState;
+use skep_model::data::backup::{JobResult, JobState};
 use skep_model::data::volume::HostVolumes;
 use skep_model::worker::assignment::TaskReport;
 use skep_store::View;
@@ -19,7 +19,7 @@ pub(crate) fn mask_status(view: &View, report: &mut TaskReport) {
 /// The failure of a backup or a restore quotes its hook, which has run in one of the node's tasks.
 pub(crate) fn mask_jobs(view: &View, node: &NodeId, volumes: &mut HostVolumes) {
     for state in volumes.jobs.values_mut().flat_map(|jobs| jobs.values_mut()) {
-        if let JobState::Failed(reason) = state {
+        if let JobState::Failed(reason) | JobState::Done(JobResult::NotOpened(reason)) = state {
             view.mask_of(view.tasks_of_node(node).map(|task| &*task.spec)).apply(reason);
         }
     }

@@ -93,6 +93,16 @@ pub fn revived_keys(old: &View, restorer: &Restorer) -> Option<String> {
     old_keys::describe(old, restorer.source.as_ref()?.newest.as_ref()?)
 }
 
+/// Returns which of the lost swarm's targets this one is.
+pub fn slot_of(old: &View, target: &Target, listings: &[Listing]) -> TargetSlot {
+    let second = old.backup_target(TargetSlot::Second);
+    // A disk may have another path on the new host.
+    let of_second = old.backup_history(TargetSlot::Second, SWARM_STATE).and_then(|it| it.last_good.as_ref());
+    let mut listed = listings.iter().flat_map(|listing| &listing.snapshots);
+    let has_its_snapshot = of_second.is_some_and(|known| listed.any(|it| it.id == known.id));
+    TargetSlot::second_if(has_its_snapshot || second.is_some_and(|it| it.spec.target.to_string() == target.to_string()))
+}
+
 /// The new state, and the plan for the user.
 pub struct Prepared {
     pub view: View,
@@ -155,14 +165,7 @@ struct Draft<'a> {
 impl<'a> Draft<'a> {
     /// The address and the credentials that have just worked replace the stored ones, which may have expired.
     fn take_target(&mut self, source: &Source) {
-        let second = self.old.backup_target(TargetSlot::Second);
-        // A disk may have another path on the new host.
-        let of_second = self.old.backup_history(TargetSlot::Second, SWARM_STATE).and_then(|it| it.last_good.as_ref());
-        let mut listed = source.listings.iter().flatten().flat_map(|listing| &listing.snapshots);
-        let has_its_snapshot = of_second.is_some_and(|known| listed.any(|it| it.id == known.id));
-        let slot = TargetSlot::second_if(
-            has_its_snapshot || second.is_some_and(|it| it.spec.target.to_string() == source.target.to_string()),
-        );
+        let slot = slot_of(self.old, &source.target, source.listings.as_deref().unwrap_or_default());
         self.recovery.slot = slot;
         self.recovery.state = source.listings.as_ref().map(|_| source.state.clone());
         if let Some(stored) = self.old.backup_target(slot) {

@@ -258,6 +258,10 @@ impl<T> Writer<T> {
         for report in reports.iter_mut().filter(|_| !view.is_converted()) {
             report.status.container.iter_mut().for_each(|container| container.exposed_port = None);
         }
+        if view.format() < Format::FIFTH {
+            let containers = reports.iter_mut().filter_map(|report| report.status.container.as_mut());
+            containers.for_each(|container| container.unpublished_image = None);
+        }
         if view.format() < Format::FOURTH {
             let containers = reports.iter_mut().filter_map(|report| report.status.container.as_mut());
             containers.for_each(|container| container.hidden_files.clear());

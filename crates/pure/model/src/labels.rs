@@ -225,6 +225,12 @@ pub const ALL: &[Label] = &[
         "Snapshots that are kept",
     ),
     by_user(
+        "skep.backup.exclude",
+        Object::Service,
+        "paths in the container, separated by commas",
+        "Files and folders that backups [leave out](backups.md#schedule-and-retention)",
+    ),
+    by_user(
         "skep.backup.consistency",
         Object::Service,
         "`paused` (default), `live`, `dump`",
@@ -248,7 +254,12 @@ pub const ALL: &[Label] = &[
         "a shell command",
         "Command that reads the hook's dump into a new, empty database in a restore",
     ),
-    by_skep("skep.backup.loader", Object::Service, "a key", "The service loads a dump, and ends with its restore"),
+    by_skep(
+        "skep.backup.loader",
+        Object::Service,
+        "a key",
+        "The service opens a backup, and ends with its restore or test",
+    ),
     by_user(
         "skep.volume.copies",
         Object::Service,

@@ -237,6 +237,7 @@ fn backup_problems(subject: &str, backup: &BackupRow) -> Vec<(&'static str, Stri
     let failures = [
         ("backup-failed", "backup", &backup.failure),
         ("backup-upkeep-failed", "test restore or removal of old snapshots", &backup.upkeep_failure),
+        ("backup-not-opened", "test of the backup", &backup.database_failure),
     ];
     for (kind, work, failure) in failures {
         let reason = failure.as_ref().map(|failure| failure.reason.trim_end_matches('.'));

@@ -50,7 +50,9 @@ fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestam
         None => "It has no backup yet.".to_owned(),
     };
     let reason = |failure: &BackupFailure| failure.reason.trim_end_matches('.').to_owned();
-    let (state, failing, summary) = match (&history.failure, &history.upkeep_failure) {
+    let upkeep_failure = history.upkeep_failure.as_ref().filter(|failure| failure.retry_at.is_none());
+    let refusal = history.database_tests.refusal.as_ref().filter(|_| history.schedule.is_some());
+    let (state, failing, summary) = match (&history.failure, upkeep_failure) {
         _ if history.unscheduled_at.is_some() => (
             BackupState::Unscheduled,
             true,
@@ -68,6 +70,11 @@ fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestam
             (BackupState::Failed, true, format!("Its last backup failed: {}. {last_good}", reason(failure)))
         }
         _ if is_overdue => (BackupState::Overdue, true, format!("A scheduled backup is late. {last_good}")),
+        (None, _) if let Some(refusal) = refusal => (
+            BackupState::UpkeepFailed,
+            true,
+            format!("The database did not open its backup: {}. `skep backup now` tests a new one.", reason(refusal)),
+        ),
         (None, Some(failure)) => (
             BackupState::UpkeepFailed,
             true,
@@ -88,7 +95,8 @@ fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestam
         last_good: history.last_good.as_ref().map(|snapshot| snapshot_row(name, snapshot)),
         failure: history.failure.as_ref().map(failure_row),
         tried_at: time(history.trial.as_ref().map(|trial| trial.at)),
-        upkeep_failure: history.upkeep_failure.as_ref().map(failure_row),
+        upkeep_failure: upkeep_failure.map(failure_row),
+        database_failure: refusal.map(failure_row),
     }
 }
 

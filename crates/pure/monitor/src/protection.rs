@@ -1,8 +1,8 @@
 //! Lists all data in the swarm, and says for each item whether backups protect it. The list shows what would be lost if
 //! all hosts died now.
 
-use skep_access::{data_without_home, why_not_loadable};
-use skep_model::data::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TargetSlot};
+use skep_access::{data_without_home, database_test, why_not_loadable};
+use skep_model::data::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TEST_PERIOD, TargetSlot};
 use skep_model::data::volume::Volume;
 use skep_model::data::volume::claims::split_volume_name;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
@@ -13,7 +13,7 @@ use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 
 use crate::backups;
-use crate::rows::hostname;
+use crate::rows::{hostname, report, time};
 
 pub(crate) const REHEARSAL: &str = "This swarm is a rehearsal: it makes no backup, runs no schedule, follows no branch, \
     sends no alert and orders no certificate. `skep backup end-rehearsal` makes it production.";
@@ -29,7 +29,7 @@ const EVERYTHING: &str = "everything";
 
 pub fn status(view: &View, now: Timestamp) -> BackupStatus {
     let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
-    let mut data = Vec::from_iter(homed.map(|volume| of_volume(view, &volume, now)));
+    let mut data = Vec::from_iter(homed.map(|volume| unless_on_own_disk(view, of_volume(view, &volume, now))));
     data.extend(of_state(view, now));
     data.extend(data_without_home(view).into_iter().map(|found| DataRow {
         node: Vec::from_iter(found.hosts).join(", "),
@@ -42,9 +42,7 @@ pub fn status(view: &View, now: Timestamp) -> BackupStatus {
 
     let mut notes = Vec::from_iter(view.is_rehearsal().then(|| REHEARSAL.to_owned()));
     if view.backup_target(TargetSlot::First).is_none() {
-        notes.push(
-            "The swarm has no backup target: `skep backup target set URL --schedule @daily` sets one.".to_owned(),
-        );
+        notes.push("The swarm has no backup target: `skep backup target set URL` sets one.".to_owned());
     }
     for slot in TargetSlot::BOTH {
         let is_append_only = view.backup_history(slot, SWARM_STATE).is_some_and(|history| history.is_append_only);
@@ -89,6 +87,11 @@ fn saved(view: &View, name: &str, kind: DataKind, is_taken_along: bool, now: Tim
         (ProtectionLevel::Pending, "It has no backup yet: `skep backup now` makes one.".to_owned())
     } else if second.last_good.is_none() && view.backup_target(TargetSlot::Second).is_some() {
         (ProtectionLevel::Pending, "The second target has no backup of it yet: `skep backup now` makes one.".to_owned())
+    } else if let Some(interrupted) =
+        view.backup_history(TargetSlot::First, name).and_then(|it| it.upkeep_failure.as_ref())
+    {
+        let reason = interrupted.reason.trim_end_matches('.');
+        (ProtectionLevel::Pending, format!("Its test restore or clean-up was interrupted, and is repeated: {reason}."))
     } else {
         (ProtectionLevel::Protected, String::new())
     };
@@ -100,6 +103,7 @@ fn saved(view: &View, name: &str, kind: DataKind, is_taken_along: bool, now: Tim
         second_backup: moment(&second),
         would_lose: age.map_or_else(|| EVERYTHING.to_owned(), |age| format!("the last {}", in_words(age))),
         schedule: first.schedule,
+        proved: if first.tried_at.is_empty() { String::new() } else { "restored".to_owned() },
         tried_at: first.tried_at,
         ..unsaved(name, kind, note)
     }
@@ -125,6 +129,7 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
     else {
         return row;
     };
+    let check = crate::sealed_copies::check_history(view, &row.stack);
     let is_behind = |other: &&String| {
         view.backup_history(TargetSlot::First, other).is_some()
             && last_good(view, other).is_none_or(|it| it.moment < last.moment)
@@ -140,9 +145,66 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
     } else if let Some(reason) = last.is_dump().then(|| why_not_loadable(view, name, last)).flatten() {
         row.protection = ProtectionLevel::Failing;
         row.note = format!("Its dump would not come back by itself, because {reason}.");
-    } else if crate::sealed_copies::check_failure(view, &row.stack).is_some() {
+    } else if check.is_some_and(|check| check.failure.is_some()) {
         row.protection = ProtectionLevel::Failing;
         row.note = format!("Its stack's backup check failed: `skep backup check -p {}` checks again.", row.stack);
+    } else if row.protection == ProtectionLevel::Protected {
+        let of_check = check
+            .and_then(|check| check.doubt.as_ref())
+            .map(|_| "The last check of its stack's backup has come to no result, and is repeated.".to_owned());
+        if let Some(note) = note_proof(view, volume, last, &mut row, now).or(of_check) {
+            (row.protection, row.note) = (ProtectionLevel::Pending, note);
+        }
+    }
+    row
+}
+
+/// Enters what a database has proved of its backup. Returns a note if that proof is missing.
+fn note_proof(
+    view: &View,
+    volume: &Stored<'_, Volume>,
+    last: &Snapshot,
+    row: &mut DataRow,
+    now: Timestamp,
+) -> Option<String> {
+    report(view, volume.status.home.node()?).filter(|report| report.tests_databases)?;
+    database_test(view, volume.name, last)?;
+    let tests = &view.backup_history(TargetSlot::First, volume.name)?.database_tests;
+    let passed_check = crate::sealed_copies::check_history(view, &row.stack).and_then(|it| it.last_good.as_ref());
+    // A weekly check is a little late now and then.
+    let recent_check = passed_check.filter(|check| now.since(check.at) < 2 * TEST_PERIOD);
+    let (at, proved) = match (tests.proof_of(last), &tests.doubt, recent_check) {
+        (Some(opened), None, _) => (opened.at, if last.is_dump() { "dump loaded" } else { "database started" }),
+        (_, Some(_), Some(check)) => (check.at, "stack started"),
+        (_, Some(doubt), None) => {
+            return Some(format!(
+                "skep could not find out whether the database opens its backup, and tries again: {}. \
+                 `skep backup check` proves it, too.",
+                doubt.reason.trim_end_matches('.')
+            ));
+        }
+        (None, None, _) => return Some("The database has yet to open its backup in a test.".to_owned()),
+    };
+    row.tried_at = time(Some(at));
+    proved.clone_into(&mut row.proved);
+    None
+}
+
+/// Backups on the data's own disk undo a mistake, but are lost with that disk.
+fn unless_on_own_disk(view: &View, mut row: DataRow) -> DataRow {
+    let backups =
+        TargetSlot::BOTH.into_iter().filter_map(|slot| view.backup_history(slot, &row.name)?.last_good.as_ref());
+    let backups = Vec::from_iter(backups);
+    if let Some(last) = backups.first().filter(|_| backups.iter().all(|it| it.details.is_on_own_disk)) {
+        EVERYTHING.clone_into(&mut row.would_lose);
+        if row.protection == ProtectionLevel::Protected {
+            row.protection = ProtectionLevel::Unprotected;
+            row.note = format!(
+                "Its backups can be restored, but are on its own disk, so they would be lost with {}. Add a target \
+                 elsewhere: `skep backup target set --second URL`.",
+                last.host
+            );
+        }
     }
     row
 }
@@ -150,7 +212,7 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
 /// The swarm's state, and the images that only the nodes have.
 fn of_state(view: &View, now: Timestamp) -> Vec<DataRow> {
     let is_taken_along = view.all::<BackupHistory>().any(|history| history.spec.schedule.is_some());
-    let state = saved(view, SWARM_STATE, DataKind::State, is_taken_along, now);
+    let state = unless_on_own_disk(view, saved(view, SWARM_STATE, DataKind::State, is_taken_along, now));
     let details = last_good(view, SWARM_STATE).map(|last| &last.details);
     let mut rows = Vec::new();
     if let Some(details) = details.filter(|details| !details.images.is_empty()) {

@@ -61,7 +61,7 @@ fn kind(work: &Work) -> &'static str {
     match work {
         Work::Backup(_) => "backup",
         Work::Restore { .. } | Work::RestorePath { .. } | Work::RestoreImages(_) => "restore",
-        Work::Upkeep(_) => "upkeep",
+        Work::Upkeep(_) | Work::DatabaseTest(_) => "upkeep",
     }
 }
 
@@ -111,6 +111,7 @@ fn under_way(view: &View, run: &Run<'_>, part: &Part, row: JobRow) -> JobRow {
         Work::RestorePath { .. } | Work::RestoreImages(_) => ("fetching", "finishing"),
         Work::Restore { .. } => ("fetching", "fetched, waiting for the other volumes"),
         Work::Upkeep(_) => ("checking the repository", "finishing"),
+        Work::DatabaseTest(_) => ("opening the backup in a temporary database", "finishing"),
     };
     match state {
         None => in_state(row, JobRowState::Waiting, format!("waiting for {host}")),
@@ -154,6 +155,9 @@ fn done(mut row: JobRow, result: &JobResult) -> JobRow {
         },
         JobResult::Tidied { is_append_only: true, .. } => "the target allows no removal".to_owned(),
         JobResult::Tidied { kept, removed, .. } => format!("snapshots kept: {kept}, removed: {removed}"),
+        JobResult::Postponed(reason) => format!("postponed: {reason}"),
+        JobResult::Opened => "the database has opened the backup".to_owned(),
+        JobResult::NotOpened(reason) => return failed(row, reason),
     };
     if let Some(snapshot) = &row.snapshot {
         (row.files, row.done_bytes, row.total_bytes) = (snapshot.files, snapshot.bytes, Some(snapshot.bytes));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_model::deploys::stack::sealed::{BackupCheck, CopyProgress, CopyPurpose, CopyStage, SealedCopy};
+use skep_model::deploys::stack::sealed::{BackupCheck, CheckHistory, CopyProgress, CopyPurpose, CopyStage, SealedCopy};
 use skep_model::deploys::stack::{Phase, Revision, Stack};
 use skep_model::monitoring::alerts::Problems;
 use skep_model::monitoring::overview::{BackupCheckRow, FailureReport, Tone};
@@ -95,6 +95,8 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
 
     let mut sentences =
         Vec::from_iter(history.failure.as_ref().map(|it| stopped(&format!("The last check failed: {it}"))));
+    let doubt = history.doubt.as_ref().map(|doubt| format!("The last check has come to no result: {}", doubt.reason));
+    sentences.extend(doubt.as_ref().map(|doubt| format!("{} It is repeated.", stopped(doubt))));
     sentences.push(match &history.last_good {
         Some(good) => {
             let [age, took] = [now.since(good.at), good.took].map(|time| in_words(time.max(Duration::from_secs(1))));
@@ -113,7 +115,7 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
         passed_at: crate::rows::time(history.last_good.as_ref().map(|good| good.at)),
         took_seconds: history.last_good.map_or(0, |good| good.took.as_secs().max(1)),
         progress: running.map(|copy| progress(view, copy)).unwrap_or_default(),
-        failure: history.failure.map(|reason| FailureReport {
+        failure: doubt.or(history.failure).map(|reason| FailureReport {
             reason: stopped(&reason),
             task: task_name.unwrap_or_default(),
             ..FailureReport::default()
@@ -125,18 +127,24 @@ pub fn check(view: &View, stack: &str, now: Timestamp) -> (BackupCheckRow, Optio
     (row, failed_task.map(|task| task.id.clone()))
 }
 
-/// Returns the reason why the stack's last backup check has failed. `None` also if the stack is no longer deployed.
-pub(crate) fn check_failure<'a>(view: &'a View, stack: &str) -> Option<&'a str> {
+/// Returns the history of a deployed stack's backup checks.
+pub(crate) fn check_history<'a>(view: &'a View, stack: &str) -> Option<&'a CheckHistory> {
     view.services_of(stack).next()?;
-    view.get::<BackupCheck>(stack)?.status.failure.as_deref()
+    Some(view.get::<BackupCheck>(stack)?.status)
 }
 
-/// Returns an alert for each deployed stack whose last backup check has failed.
+/// Returns an alert for each deployed stack whose last backup check has failed, or whose checks keep lacking a result.
 pub(crate) fn failed_checks(view: &View) -> Problems {
     let failed = view.all::<BackupCheck>().filter_map(|check| {
-        let text =
-            format!("The backup check of stack {} failed: {:.400}", check.name, check_failure(view, check.name)?);
-        Some((format!("backup-check/{}", check.name), stopped(&text)))
+        let (stack, history) = (check.name, check_history(view, check.name)?);
+        let text = match (&history.failure, &history.doubt) {
+            (Some(reason), _) => format!("The backup check of stack {stack} failed: {reason:.400}"),
+            (None, Some(doubt)) if doubt.is_lasting() => {
+                format!("The backup of stack {stack} could not be checked: {:.400}", doubt.reason)
+            }
+            (None, _) => return None,
+        };
+        Some((format!("backup-check/{stack}"), stopped(&text)))
     });
     failed.collect()
 }

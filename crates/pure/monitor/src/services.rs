@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use skep_control::census::{Census, has_crashed, has_ended_with_host};
 use skep_control::pod_network::Services;
+use skep_model::data::backup::LOADER_LABEL;
 use skep_model::deploys::stack::Stack;
 use skep_model::monitoring::explain::{Finding, Topic};
 use skep_model::monitoring::overview::{Health, HealthState, ServiceRow, ServiceRowMode, Tone};
@@ -132,6 +133,11 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     if view.is_stopped(&service.id) {
         let health = health::of_stopped(view, service);
         return ServiceRow { health, finding: None, failing: false, lacks_data: false, automation: Vec::new(), ..row };
+    }
+    // Its restore or test reports how it fares.
+    if spec.labels.contains_key(LOADER_LABEL) {
+        let health = health::health(HealthState::Running, Tone::Busy, "It opens a backup, and is then removed.");
+        return ServiceRow { health, finding: None, failing: false, lacks_data: false, ..row };
     }
     let of_tasks = health::of_service(view, service, &row, counts, deploy);
     let cause = row.finding.as_ref().map_or("", |finding| &finding.says);

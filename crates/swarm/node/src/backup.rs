@@ -4,9 +4,9 @@
 //! The first line is a [`Header`] in JSON. The state follows in encrypted parts. The encryption also authenticates the
 //! header, so a file is rejected if it was truncated, changed or spliced together from two backups.
 //!
-//! The state contains the root CA's private key and every secret. So the encryption key comes from a passphrase or, if
-//! autolock is on, from the swarm's unlock key. If there is neither, the encryption key is stored in the header. The
-//! encryption then detects damage, but keeps nothing secret.
+//! The state contains the root CA's private key and every secret. So the encryption key comes from a passphrase, or
+//! else from the swarm's unlock key, or else from the recovery key of its backups. Up to release 0.4.0, a file without
+//! the first two had its key in the header.
 //!
 //! This module only encodes and decodes the file. It must not know where the state comes from or where the file is
 //! stored.
@@ -21,6 +21,7 @@ use skep_cluster::ca::parse_unlock_key;
 use skep_cluster::ca::seal::{PartSealer, SALT_BYTES};
 use skep_cluster::{NodeError, Result};
 use skep_model::Timestamp;
+use skep_model::data::backup::TargetSlot;
 use skep_store::{Store, View};
 use zeroize::Zeroizing;
 
@@ -40,6 +41,8 @@ pub struct BackupKey {
     pub passphrase: String,
     /// `SWMKEY-1-…`
     pub unlock_key: String,
+    /// `SKEP1-…`, in its printable form. It serves as a passphrase, so release 0.4.0 can read such a file.
+    pub recovery_key: String,
 }
 
 impl std::fmt::Debug for BackupKey {
@@ -50,11 +53,13 @@ impl std::fmt::Debug for BackupKey {
 
 #[derive(Clone, Serialize, Deserialize)]
 enum SealedWith {
-    /// No protection: the key itself, in base64.
+    /// No protection: the key itself, in base64. Only earlier releases have written it.
     Nothing(String),
     UnlockKey,
     Passphrase {
         iterations: u32,
+        #[serde(default)]
+        is_recovery_key: bool,
     },
 }
 
@@ -89,14 +94,19 @@ pub(crate) fn seal(
     let cluster = view.cluster().ok_or(NodeError::NoSwarm)?;
     let salt: [u8; SALT_BYTES] = rand::random();
     let iterations = NonZeroU32::new(ITERATIONS).unwrap_or(NonZeroU32::MAX);
-    let (sealed_with, secret) = match &cluster.unlock_key {
-        _ if !key.passphrase.is_empty() => {
-            (SealedWith::Passphrase { iterations: ITERATIONS }, derived(&key.passphrase, &salt, iterations))
-        }
-        Some(unlock_key) => (SealedWith::UnlockKey, parse_unlock_key(&unlock_key.0)?),
-        None => {
-            let secret = Zeroizing::new(rand::random::<[u8; 32]>().to_vec());
-            (SealedWith::Nothing(STANDARD.encode(secret.as_slice())), secret)
+    let with_passphrase = |passphrase: &str, is_recovery_key| {
+        (SealedWith::Passphrase { iterations: ITERATIONS, is_recovery_key }, derived(passphrase, &salt, iterations))
+    };
+    let (sealed_with, secret) = match (&cluster.unlock_key, view.backup_target(TargetSlot::First)) {
+        _ if !key.passphrase.is_empty() => with_passphrase(&key.passphrase, false),
+        (Some(unlock_key), _) => (SealedWith::UnlockKey, parse_unlock_key(&unlock_key.0)?),
+        (None, Some(target)) => with_passphrase(target.spec.key.printable().expose(), true),
+        (None, None) => {
+            return Err(NodeError::BadRequest(
+                "the swarm's state has all its secrets, so its file must be encrypted: add --passphrase-file FILE. With \
+                 a backup target, its recovery key would do"
+                    .to_owned(),
+            ));
         }
     };
     let header = Header {
@@ -196,13 +206,17 @@ fn secret(
             "the backup is sealed with the unlock key its swarm had (SWMKEY-1-…); give it with --unlock-key-file",
         )),
         SealedWith::UnlockKey => Ok((parse_unlock_key(key.unlock_key.trim())?, Some("unlock key"))),
-        SealedWith::Passphrase { .. } if key.passphrase.is_empty() => {
-            Err(bad("the backup is sealed with a passphrase; give it with --passphrase-file"))
-        }
-        SealedWith::Passphrase { iterations } => {
+        SealedWith::Passphrase { iterations, is_recovery_key } => {
+            let (passphrase, name, flag) = match is_recovery_key {
+                true if key.passphrase.is_empty() => (&key.recovery_key, "recovery key", "--recovery-key-file"),
+                _ => (&key.passphrase, "passphrase", "--passphrase-file"),
+            };
+            if passphrase.is_empty() {
+                return Err(bad(format!("the backup is sealed with a {name}; give it with {flag}")));
+            }
             let iterations = NonZeroU32::new((*iterations).min(MAX_ITERATIONS));
             let iterations = iterations.ok_or_else(|| bad("the backup's first line is damaged"))?;
-            Ok((derived(&key.passphrase, salt, iterations), Some("passphrase")))
+            Ok((derived(passphrase, salt, iterations), Some(name)))
         }
     }
 }

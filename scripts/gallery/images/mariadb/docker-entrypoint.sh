@@ -16,13 +16,20 @@ if [ ! -d /var/lib/mysql/mysql ]; then
     (umask 077; printf '[mariadb-client]\nuser=healthcheck\npassword=%s\n' "$of_check" >/var/lib/mysql/.my-healthcheck.cnf)
     mariadb -u root <<END
 DROP USER IF EXISTS root@'127.0.0.1', root@'::1';
-CREATE DATABASE \`$MARIADB_DATABASE\`;
-GRANT ALL ON \`$MARIADB_DATABASE\`.* TO '$MARIADB_USER'@'%' IDENTIFIED BY '$MARIADB_PASSWORD';
+${MARIADB_DATABASE:+CREATE DATABASE \`$MARIADB_DATABASE\`;}
 GRANT USAGE ON *.* TO healthcheck@localhost IDENTIFIED BY '$of_check', healthcheck@'127.0.0.1' IDENTIFIED BY '$of_check';
 GRANT ALL ON *.* TO root@'%' IDENTIFIED BY '$MARIADB_ROOT_PASSWORD' WITH GRANT OPTION;
-ALTER USER root@localhost IDENTIFIED BY '$MARIADB_ROOT_PASSWORD';
-SHUTDOWN;
 END
+    if [ -n "${MARIADB_USER:-}" ]; then
+        mariadb -u root -e "GRANT ALL ON \`$MARIADB_DATABASE\`.* TO '$MARIADB_USER'@'%' IDENTIFIED BY '$MARIADB_PASSWORD'"
+    fi
+    for script in /docker-entrypoint-initdb.d/*; do
+        case $script in
+            *.sh) bash -e "$script" ;;
+            *.sql) mariadb -u root ${MARIADB_DATABASE:+"$MARIADB_DATABASE"} <"$script" ;;
+        esac
+    done
+    mariadb -u root -e "ALTER USER root@localhost IDENTIFIED BY '$MARIADB_ROOT_PASSWORD'; SHUTDOWN"
     wait
 fi
 exec "$@"

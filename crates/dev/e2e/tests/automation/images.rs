@@ -29,7 +29,7 @@ fn a_pushed_image_is_taken_after_its_waiting_time_and_a_broken_one_is_tried_once
     push(&["1.4.0", "stable"], "sleep 1000 & wait");
     swarm.deploy("image-updates", &[("registry.example.com", "node1:5000"), ("0 4 * * *", "@every 1s"), ("3d", "3s")]);
     let follows = "-l 'skep.image.update=@every 1s' --update-monitor 3s --rollback-monitor 1s node1:5000/app:stable";
-    swarm.sh("mkdir backups; skep backup-target set $PWD/backups").ok();
+    swarm.sh("mkdir backups; skep backup-target set $PWD/backups --schedule off").ok();
     swarm.sh(&format!("docker service create -d --name plain {follows}")).ok();
     swarm.sh(&format!("docker service create -d --name stateful --mount src=data,dst=/data {follows}")).ok();
     swarm.sh(&format!("docker service create -d --name patient -l skep.image.min-age=3d {follows}")).ok();

@@ -40,7 +40,7 @@ const MARIADB: &str = r#"
     exec mariadbd $options"#;
 const MARIADB_IMAGE: &str = r"
     mkdir root; docker export $(docker create busybox true) | tar -xC root
-    programs=$(ls /usr/sbin/mariadbd /usr/bin/mariadb /usr/bin/mariadb-dump /usr/bin/my_print_defaults)
+    programs=$(ls /usr/sbin/mariadbd /usr/bin/mariadb /usr/bin/mariadb-dump /usr/bin/mariadb-admin /usr/bin/my_print_defaults)
     cp -rL --parents $programs $(ldd $programs | grep -o '/[^ ]* ' | sort -u) /usr/bin/mariadb-install-db root
     for folder in /usr/share/mysql /usr/share/mariadb; do [ ! -e $folder ] || cp -r --parents $folder root; done
     tar -cC root . | docker import -c 'EXPOSE 3306' - mariadb:debian";
@@ -84,6 +84,46 @@ fn the_recipe_for_mariadb_brings_back_exactly_the_rows_of_the_dump() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
     swarm.sh(MARIADB_IMAGE).ok();
     check_recipe(&swarm, MARIADB_RECIPE, "image: 'mariadb:debian'", MARIADB, "mariadb shop -Ne");
+}
+
+/// Deploys a MariaDB that skep knows, with this consistency, and waits until it answers.
+fn deploy_mariadb<'a>(swarm: &'a Swarm, consistency: &str) -> Project<'a> {
+    swarm.sh(&MARIADB_IMAGE.replace("import", r#"import -c 'ENTRYPOINT ["sh", "-e", "/server"]'"#)).ok();
+    let compose = "volumes: {data: }\nservices: {db: {image: 'mariadb:debian', command: --datadir=/data,
+        volumes: ['data:/data', './server:/server:ro'], labels: {skep.backup.consistency: METHOD}}}";
+    let shop = Project::new(swarm, "shop", &compose.replace("METHOD", consistency));
+    shop.write("server", MARIADB);
+    shop.deploy(0);
+    swarm.soon("docker exec shop_db.1 mariadb -Ne 'select id + 700 from shop.orders'", "700");
+    shop
+}
+
+#[test]
+fn a_dump_of_mariadb_brings_back_no_dropped_database_and_refuses_a_server_with_tables() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target");
+    let shop = deploy_mariadb(&swarm, "dump");
+    let sql = |statement: &str| format!("docker exec shop_db.1 mariadb -Ne '{statement}'");
+    swarm.sh(&sql("drop database shop; create database own; create table own.notes as select 7 as id")).ok();
+    shop.exits(0, &format!("skep backup now; {}", sql("insert into own.notes values (8)")));
+
+    shop.sh("skep backup cat data dump >dump.sql; skep exec -T db mariadb <dump.sql").fails("this server has tables");
+    shop.sh("skep exec -T db mariadb --force <dump.sql || true").ok();
+    assert_eq!(swarm.sh(&sql("select sum(id) from own.notes")).ok(), "15");
+    shop.exits(0, "skep backup restore data --yes");
+    swarm.soon(&format!("echo [$({})]", sql(r#"select sum(id) from own.notes; show databases like "shop""#)), "[7]");
+}
+
+#[test]
+fn the_files_of_a_mariadb_that_starts_without_a_table_are_failing() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target --schedule @yearly");
+    let shop = deploy_mariadb(&swarm, "paused");
+    // After an orderly stop, no log has the table's pages.
+    shop.exits(0, "skep stop db");
+    std::fs::remove_file(swarm.lab.volume_data(1, "shop_data").join("shop/orders.ibd")).expect("the table has a file");
+    shop.exits(0, "skep backup now");
+    swarm.soon("skep backup status 2>&1", "it has started, but cannot read its data: shop orders");
 }
 
 #[test]

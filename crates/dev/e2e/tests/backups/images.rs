@@ -29,3 +29,18 @@ fn an_imported_image_stays_in_the_backups_after_its_first_node_was_removed() {
     swarm.sh("docker node rm --force node3").ok();
     swarm.says(plan, "that no registry has: 2 ");
 }
+
+#[test]
+fn an_image_that_only_its_container_still_names_is_saved() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 2)) else { return };
+    swarm.sh("docker node update --label-add skep.builder=true node3").ok();
+    swarm.sh("docker service create -d --no-resolve-image --name web --init --constraint node.hostname==node2 app sleep 1d").ok();
+    swarm.sh("docker -H $HOST3 commit -c 'ENV NAME=app' $(docker -H $HOST3 create busybox) app").ok();
+    swarm.lab.await_running("web", 1);
+    swarm.lab.lab(&["kill", "node3"]).ok();
+    swarm.sh("docker node rm --force node3").ok();
+
+    swarm.set_target("$PWD/target");
+    let plan = "skep backup now; skep backup recover $PWD/target --recovery-key-file key --dry-run";
+    swarm.says(plan, "that no registry has: 1 ");
+}

@@ -47,6 +47,16 @@ fn a_change_outlasts_its_client_and_its_leader() {
 }
 
 #[test]
+fn an_interrupted_change_that_is_repeated_into_the_same_file_leaves_the_swarms_key_there() {
+    let Some(swarm) = with_backups() else { return };
+    let has_begun = "[ \"$(ls target/_swarm/keys)\" != \"$before\" ]";
+    let interrupt = format!("until {has_begun} || ! kill -0 $!; do :; done; kill -9 $! || true");
+    let change = "$SKEP backup target change-key >new 2>said";
+    swarm.sh(&format!("before=$(ls target/_swarm/keys); {change} & {interrupt}; {change}")).ok();
+    assert_eq!(swarm.sh(&opening("key new")).ok(), "[new]");
+}
+
+#[test]
 fn a_change_that_cannot_reach_a_target_keeps_the_old_key() {
     let Some(swarm) = with_backups() else { return };
     swarm.sh("mv target away; skep backup target change-key >new").fails("the printed key is NOT the swarm's");

@@ -134,3 +134,31 @@ fn an_emptied_target_counts_as_new_and_an_earlier_state_gets_the_data_of_its_own
     let plan = format!("skep backup recover $PWD/target --recovery-key-file key --dry-run --snapshot {}", states[0]);
     swarm.says(&plan, &format!("data is snapshot {:.8}", swarm.snapshots("data")[0]));
 }
+
+#[test]
+fn a_recovery_takes_the_other_target_if_that_has_newer_backups() {
+    let Some(swarm) = production() else { return };
+    // A volume that only the first target has must not hold the others back, if nobody wants it backed up.
+    swarm.sh("skep backup restore data --as old; skep backup now old; skep backup policy old --schedule off").ok();
+    swarm.sh("mkdir second; skep backup target set --second $PWD/second; skep backup now").ok();
+    swarm.await_idle();
+    swarm.sh("mv target away").ok();
+    swarm.sh("docker exec db.1 sh -c 'echo friday >/data/rows'; skep backup now").fails("/target");
+    swarm.lab.lab(&["kill", "node1"]).ok();
+    let recover = "export DOCKER_HOST=$HOST2
+        skep backup recover $PWD/target --recovery-key-file key --advertise-addr $NODE2 --production";
+    let plan = swarm.sh(&format!("mv -T away target; mv second lost; {recover} --dry-run")).ok();
+    assert!(plan.contains("/second, may have newer backups, but cannot be read"), "{plan}");
+    swarm.says(&format!("mv lost second; {recover}"), "/second, whose backups are newer");
+    swarm.says(&format!("{recover}; docker exec db.1 cat /data/rows"), "friday");
+}
+
+#[test]
+fn an_export_of_the_state_is_encrypted_with_the_recovery_key() {
+    let Some(swarm) = production() else { return };
+    swarm.says("skep backup state export file 2>&1", "Encrypted with the present recovery key");
+    let import = "skep backup state import -H $HOST2 --advertise-addr $NODE2 file";
+    swarm.sh(import).fails("give it with --recovery-key-file");
+    swarm.says(&format!("{import} --recovery-key-file key"), "Swarm restored");
+    swarm.says("skep backup state import --give-up swarm file", "Swarm restored");
+}

@@ -21,7 +21,8 @@ volumes: {data: , reports: }
 #[test]
 fn a_policy_outlasts_deploys_scaling_and_removal_until_it_is_ended_by_name() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 1)) else { return };
-    swarm.set_target("$PWD/target");
+    swarm.put_target_on_other_disk();
+    swarm.set_target("$PWD/target --schedule off");
     let shop = Project::new(&swarm, "shop", SHOP);
     shop.deploy(0);
     shop.sh("skep schedule run shop_report").ok();
@@ -60,7 +61,9 @@ fn a_lost_schedule_is_an_alert_and_a_misspelt_label_is_refused() {
         r#"kind="folder",protection="unprotected"} 1"#,
     );
     swarm.says("skep backup status", "It has no home. The label skep.volume.folders=");
-    swarm.sh("mkdir other; skep backup target set $PWD/other; skep backup now; docker tag busybox other").ok();
+    swarm
+        .sh("ln -s $OTHER_DISK other; skep backup target set $PWD/other; skep backup now; docker tag busybox other")
+        .ok();
     swarm.await_status("data protected @yearly");
     swarm.soon("docker service update -d --no-resolve-image --image other db", "only `skep deploy` takes one first");
     let relabel = "docker service update -d --label-add note=1 db 2>&1 | grep 'new image' || echo no-warning";
@@ -74,4 +77,29 @@ fn a_lost_schedule_is_an_alert_and_a_misspelt_label_is_refused() {
     let misspelt = SHOP.replace("{data: ,", "{data: {labels: {skep.bakup: '@daily'}},");
     Project::new(&swarm, "shop", &misspelt).sh(DEPLOY).fails("the nearest known one is skep.backup");
     swarm.sh("docker volume create --label skep.bakup=@daily other").fails("unknown label");
+}
+
+#[test]
+fn a_first_backup_comes_at_once_without_excluded_paths_and_protects_only_on_another_disk() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    let compose = "services: {media: {image: busybox, command: sleep 1d, init: true, volumes: ['data:/data'],
+        labels: {skep.backup.exclude: /data/films/thumbs}}}\nvolumes: {data: }";
+    let shop = Project::new(&swarm, "shop", compose);
+    shop.deploy(0);
+    shop.inside("media", "mkdir -p /data/films/thumbs; touch /data/films/film /data/films/thumbs/small");
+    has(
+        &shop.exits(0, "skep backup target set $PWD/../target --schedule @yearly"),
+        &["a minute. It uploads shop_data"],
+    );
+    swarm.soon("skep backup status 2>&1", "are on its own disk, so they would be lost with node1");
+    let row = "skep backup status --format '{{.Name}} {{.Protection}} {{.WouldLose}}'";
+    swarm.says(row, "shop_data unprotected everything");
+    assert_eq!(shop.sh("skep backup files data films --format '{{.Path}}'").ok(), "films/film");
+    has(&shop.exits(1, "skep backup restore data"), &["It lacks the excluded films/thumbs"]);
+
+    swarm.sh("skep backup target set --second $OTHER_DISK; skep backup now").ok();
+    swarm.await_status("shop_data protected @yearly");
+    let folder = swarm.sh("mkdir films; echo $PWD/films").ok();
+    shop.edit("compose.yaml", "'data:/data'", &format!("'data:/data', '{folder}:/media'"));
+    has(&shop.exits(2, "skep deploy --dry-run"), &[&format!("all of the folder {folder} will be backed up")]);
 }

@@ -1,4 +1,4 @@
-//! Tests of skep's own dumps of a real PostgreSQL, in an image of another name that runs a first-start script.
+//! Tests of the backups of a real PostgreSQL, in an image of another name that runs a first-start script.
 
 use std::fmt::Write as _;
 
@@ -57,7 +57,8 @@ const PSQL: &str = "skep exec -T db psql -qAt -v ON_ERROR_STOP=1";
 /// Newer tools put a random key into each dump.
 const CONTENT: &str = "skep exec -T db pg_dumpall | grep -v 'restrict '";
 
-fn deploy(swarm: &Swarm) -> Project<'_> {
+/// `flags` are those of the target.
+fn deploy<'a>(swarm: &'a Swarm, flags: &str, compose: &str) -> Project<'a> {
     let tools = ["bin/pg_dump", "bin/pg_dumpall", "bin/psql", "bin/pg_isready", "bin/vacuumdb"];
     let installation = image::installation();
     let major = installation.file_name().expect("a version").display();
@@ -73,8 +74,8 @@ fn deploy(swarm: &Swarm) -> Project<'_> {
     swarm.lab.docker_with_input(1, &import, &image::archive(&tools)).ok();
     swarm.write("Dockerfile", &DOCKERFILE.replace("OWNER", &image::USER.to_string()));
     swarm.sh("docker build --quiet --tag own-db - <Dockerfile").ok();
-    swarm.set_target("$PWD/target");
-    let shop = Project::new(swarm, "shop", COMPOSE);
+    swarm.set_target(&format!("$PWD/target {flags}"));
+    let shop = Project::new(swarm, "shop", compose);
     shop.write("start", START);
     shop.deploy(0);
     shop
@@ -108,7 +109,7 @@ fn generate(seed: u64) -> Result<String, std::fmt::Error> {
 #[test]
 fn generated_roles_grants_and_schemas_come_back_the_same_whatever_the_first_start_makes() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
-    let shop = deploy(&swarm);
+    let shop = deploy(&swarm, "", COMPOSE);
     let seed = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
     let edits = "drop database first; drop table first.seed; alter system set maintenance_work_mem = '9MB';
         alter system reset temp_buffers; alter role all set work_mem = '8MB'; alter role postgres password 'by-sql';
@@ -127,10 +128,61 @@ fn generated_roles_grants_and_schemas_come_back_the_same_whatever_the_first_star
 #[test]
 fn a_dump_that_is_loaded_by_hand_refuses_a_server_with_tables() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
-    let shop = deploy(&swarm);
+    let shop = deploy(&swarm, "", COMPOSE);
     shop.exits(0, &format!("{PSQL} -c 'create table orders as select 1'; skep backup now"));
     shop.exits(0, &format!("{PSQL} -c 'insert into orders values (2)' -c 'create database scratch'"));
     let load = "skep backup cat data dump >dump.sql; skep exec -T db psql -d scratch <dump.sql";
     has(&shop.exits(3, load), &["the database postgres has tables"]);
     assert_eq!(shop.sh(&format!("{PSQL} -c 'select count(*) from orders'")).ok(), "2");
+}
+
+const STATUS: &str = "skep backup status --format '{{.Name}} {{.Protection}} {{.Proved}}.'; skep backup status 2>&1";
+
+#[test]
+fn files_are_protected_only_once_the_server_has_started_on_them() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.put_target_on_other_disk();
+    swarm.sh("skep settings set alerts.delay=1s").ok();
+    let shop = deploy(&swarm, "--schedule @yearly", &COMPOSE.replace("consistency: dump", "keep: last=1"));
+    // The running server does not miss this file, and its backup restores byte for byte.
+    shop.inside("db", "mv $PGDATA/pg_notify $PGDATA/notify");
+    shop.exits(0, "skep backup now");
+    swarm.soon(STATUS, "shop_data failing");
+    swarm.says(STATUS, "The database did not open its backup: it exited with code 1 and printed");
+    swarm.soon("skep alert ls", "backup-not-opened");
+    has(&shop.exits(1, "skep backup restore data"), &["could NOT OPEN it"]);
+
+    shop.inside("db", "mv $PGDATA/notify $PGDATA/pg_notify; mv $PGDATA/PG_VERSION $PGDATA/version");
+    shop.exits(0, "skep backup now");
+    swarm.await_idle();
+    swarm.says(STATUS, "shop_data failing");
+    shop.inside("db", "mv $PGDATA/version $PGDATA/PG_VERSION; psql -c 'create table orders as select 1' -c checkpoint");
+    let table = shop.inside("db", "psql -Atc \"select pg_relation_filepath('orders')\"");
+    shop.inside("db", &format!("mv $PGDATA/{table} $PGDATA/table"));
+    shop.exits(0, "skep backup now");
+    swarm.soon(STATUS, "it has started, but cannot read its data");
+    shop.inside("db", &format!("mv $PGDATA/table $PGDATA/{table}"));
+    shop.exits(0, "skep backup now");
+    swarm.soon(STATUS, "shop_data protected database started.");
+    swarm.soon("echo [$(docker service ls --format '{{.Name}}') $(docker volume ls -q)]", "[shop_db shop_data]");
+    swarm.soon("skep alert ls | grep -c backup | sed s/^/count=/", "count=0");
+}
+
+#[test]
+fn a_dump_is_protected_only_once_it_has_been_loaded() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.put_target_on_other_disk();
+    let shop = deploy(&swarm, "--schedule @yearly", COMPOSE);
+    // A dump has the constraint before the rows, which no longer meet it.
+    let valid = "create or replace function is_valid() returns bool language sql as";
+    let fill = format!(
+        "{valid} 'select true'; create table orders (id int check (is_valid())); insert into orders values (1);"
+    );
+    shop.write("break.sql", &format!("{fill} {valid} 'select false'"));
+    shop.exits(0, &format!("{PSQL} <break.sql; skep backup now"));
+    swarm.soon(STATUS, "shop_data failing");
+    swarm.says(STATUS, "violates check constraint");
+
+    shop.exits(0, &format!("{PSQL} -c \"{valid} 'select true'\"; skep backup now"));
+    swarm.soon(STATUS, "shop_data protected dump loaded.");
 }

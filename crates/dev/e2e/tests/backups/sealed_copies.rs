@@ -63,6 +63,7 @@ fn a_migration_that_fails_only_on_productions_rows_is_stopped_by_the_try() {
 #[test]
 fn a_backup_that_restores_but_does_not_start_raises_an_alert_until_one_does() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 1)) else { return };
+    swarm.put_target_on_other_disk();
     swarm.set_target("$PWD/target");
     swarm.sh("skep settings set alerts.delay=1s").ok();
     let shop = Project::new(&swarm, "shop", SHOP);
@@ -118,4 +119,20 @@ fn no_packet_leaves_a_sealed_copy() {
     // The same probe in production shows that the probe and the capture work.
     has(&shop.exits(1, &format!("skep run -T web sh -c \"$(cat probe)\" - {outside}")), &["reached"]);
     assert!(has_packets());
+}
+
+#[test]
+fn a_backup_check_that_a_reboot_interrupts_is_no_failure_and_is_repeated() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.put_target_on_other_disk();
+    swarm.set_target("$PWD/target --schedule @yearly");
+    let shop = Project::new(&swarm, "shop", SHOP);
+    shop.deploy(0);
+    shop.exits(0, "skep backup now; skep backup check --detach web sleep 3007");
+    swarm.soon("skep lab exec --name $LAB node1 -- pgrep -af '^sleep 3007'", "sleep 3007");
+    swarm.lab.lab(&["kill", "node1"]).ok();
+    swarm.lab.lab(&["start", "node1"]).ok();
+    swarm.soon("skep backup status 2>&1", "The last check has come to no result");
+    swarm.await_status("shop_data pending @yearly");
+    swarm.soon("skep backup status 2>&1", "A check is under way");
 }

@@ -32,11 +32,24 @@ impl Swarm {
     }
 
     /// Sets the target, and writes its new recovery key to the file `key`. It has a schedule only if `arguments` name
-    /// one, so that no backup comes by the time of day.
+    /// one, so that no backup comes by the time of day. Nor does a first backup come by itself, since the target is
+    /// set twice, and only a new one gets that.
     #[track_caller]
     pub(crate) fn set_target(&self, arguments: &str) {
-        let schedule = if arguments.contains("--schedule") { "" } else { "--schedule off" };
-        self.sh(&format!("skep backup-target set {arguments} {schedule} >key")).ok();
+        let set = "skep backup-target set";
+        let script = match arguments.split_once(" --schedule") {
+            None => format!("{set} {arguments} --schedule off >key"),
+            Some((place, _)) => format!(
+                "{set} {place} --schedule off >key; skep backup target rm --yes; {set} {arguments} --recovery-key-file key"
+            ),
+        };
+        self.sh(&script).ok();
+    }
+
+    /// Makes the empty `$PWD/target` a place whose backups count as protection.
+    #[track_caller]
+    pub(crate) fn put_target_on_other_disk(&self) {
+        self.sh("rmdir target; mkdir $OTHER_DISK/target; ln -s $OTHER_DISK/target target").ok();
     }
 
     /// Creates a service with `volume` at `/data`, and waits until it runs. `rest` has further flags, the image and the

@@ -259,7 +259,7 @@ fn a_rehearsal_runs_no_schedule_branch_alert_or_certificate_order_until_it_is_pr
     let project = Project::new(&shell, "shop", COMPOSE);
     commit(&project, "First");
     project.exits(0, &format!("{DEPLOY} -p shop --git {}#main --watch --interval 1s", serve(&project)));
-    shell.sh("mkdir target; skep backup target set $PWD/target >key; skep backup now").ok();
+    shell.sh("mkdir target; skep backup target set $PWD/target --schedule off >key; skep backup now").ok();
     shell.lab.lab(&["kill", "node1"]).ok();
     project.edit("compose.yaml", "version 1", "version 2");
     commit(&project, "Second");

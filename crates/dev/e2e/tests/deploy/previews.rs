@@ -66,7 +66,7 @@ fn a_preview_from_ci_has_nothing_of_production_and_takes_its_data_along() {
     );
     has(&seen, &["own-key", "own-row", r#""skep.cron": "off""#]);
     assert!(!seen.contains("live-"), "{seen}");
-    shop.exits(0, "cd ..; mkdir target; skep backup-target set $PWD/target; skep volume backup --all");
+    shop.exits(0, "cd ..; mkdir target; skep backup-target set $PWD/target --schedule off; skep volume backup --all");
     assert!(!shop.exits(0, "skep backup ls").contains("fix-cart"));
     has(&shop.exits(1, &format!("{ci} exec db true")), &["may not"]);
     has(&shop.exits(1, "skep deploy --preview second"), &["limit of 1"]);
@@ -175,7 +175,7 @@ secrets: {key: {file: key}}";
     shell.change("docker node update --availability active node2");
     // A deploy replaces no file that a task has written to.
     shop.exits(0, "skep exec -w /app web sh -c 'echo row | tee -a .env more.env tool.env key rows'");
-    shop.exits(0, "cd ..; mkdir target; skep backup-target set $PWD/target; skep volume backup --all");
+    shop.exits(0, "cd ..; mkdir target; skep backup-target set $PWD/target --schedule off; skep volume backup --all");
     shop.exits(0, "skep preview enable --domain try.test --from-backup");
     let deploy = |node: &str| {
         shop.exits(0, &format!("{DEPLOY} --preview a"));

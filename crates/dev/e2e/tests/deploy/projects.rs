@@ -144,7 +144,7 @@ fn a_rehearsal_is_sealed_has_no_removed_token_and_gets_no_deploy_by_chance() {
     let shop = Project::new(&shell, "shop", &compose("ports: ['8080:80']"));
     let contexts = "docker context create one --docker host=$HOST1; docker context create two --docker host=$HOST2";
     shop.exits(0, &format!("docker swarm init --advertise-addr $NODE1; {contexts}; {DEPLOY} --context one"));
-    shell.sh("skep token create old --role admin; mkdir target; skep backup target set $PWD/target >key; skep backup now").ok();
+    shell.sh("skep token create old --role admin; mkdir target; skep backup target set $PWD/target --schedule off >key; skep backup now").ok();
     shell.sh("skep token rm old").ok();
     let recover = "DOCKER_HOST=$HOST2 skep backup recover $PWD/target --recovery-key-file key --advertise-addr $NODE2";
     shell.soon(

@@ -126,7 +126,10 @@ fn every_chore_of_a_week_with_django_is_one_command() {
     club.edit("app/site_urls.py", "'first %s", "'second %s");
     chore(DEPLOY, "second Guild [ada]");
     chore("skep rollback", "first Guild [ada]");
-    club.exits(0, "cd ..; mkdir target; skep backup-target set $PWD/target; skep volume backup club_data");
+    club.exits(
+        0,
+        "cd ..; mkdir target; skep backup-target set $PWD/target --schedule off; skep volume backup club_data",
+    );
 
     club.exits(
         0,

@@ -91,7 +91,7 @@ fn production() -> Cluster {
     shop.sh("skep schedule run shop_report; kubectl apply -f cache.yaml; kubectl rollout status sts/cache").ok();
     cluster.sh("for pod in cache-0 cache-1; do kubectl exec $pod -- touch /data/of-$pod; done").ok();
     cluster.sh("docker service create -d --name tick --label 'skep.cron=@every 1m' busybox true").ok();
-    cluster.sh("mkdir target; skep backup target set $PWD/target --schedule @yearly >key").ok();
+    cluster.sh("ln -s $OTHER_DISK target; skep backup target set $PWD/target --schedule @yearly >key").ok();
     cluster.soon(&format!("skep proxy ca >ca.pem; {VISIT}"), "honey: 0 orders");
     cluster
 }

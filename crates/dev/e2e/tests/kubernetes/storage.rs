@@ -95,7 +95,9 @@ fn a_pod_waits_for_its_claim_and_never_starts_on_an_empty_copy() {
     await_starts("node2 node1");
     cluster.says("kubectl describe pvc data", "The data has moved to node1");
     cluster.says("kubectl describe pv", "kubernetes.io/hostname in [node1]");
-    cluster.sh("mkdir backups; skep backup-target set $PWD/backups; skep volume backup default_pvc.data").ok();
+    cluster
+        .sh("mkdir backups; skep backup-target set $PWD/backups --schedule off; skep volume backup default_pvc.data")
+        .ok();
 
     delete_claim();
     cluster.apply(CLAIM);

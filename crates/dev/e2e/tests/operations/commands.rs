@@ -50,7 +50,7 @@ fn top_shows_and_steers_the_swarm_over_ssh() {
     press("3 j D y", "ready    drain");
 
     shell.sh(&format!("{CREATE} --name db --mount src=data,dst=/data --init busybox sleep 1d")).ok();
-    shell.sh("mkdir target; skep backup-target set $PWD/target").ok();
+    shell.sh("mkdir target; skep backup-target set $PWD/target --schedule off").ok();
     press("9", "data   node1   ready");
     press("B y", "data: saved");
     press("s", "snapshots(data) [1]");
@@ -111,7 +111,7 @@ fn commands_take_dockers_contexts_and_formats_and_complete_names() {
         assert_eq!(shell.sh(line).ok(), output, "{line}");
     }
     shell.sh("DOCKER_HOST=$HOST2 skep account ls").fails("not a swarm manager");
-    shell.sh("DOCKER_HOST=$HOST2 skep swarm backup -c far file").ok();
+    shell.sh("echo word >word; DOCKER_HOST=$HOST2 skep swarm backup --passphrase-file word -c far file").ok();
     shell.sh("skep account ls -c gone").fails("context \"gone\" not found");
     shell.sh("echo short | skep account create bob --role admin --password-stdin").fails("at least 10");
     shell.sh("skep token create a").fails("token a already exists");

@@ -45,7 +45,7 @@ fn answers_match_the_openapi_description() {
     shell.sh(&format!("{CREATE} --constraint node.hostname==none --name stuck busybox")).ok();
     shell.sh("skep swarm join-token create --role worker --ttl 1h --uses 2").ok();
     shell.soon("docker service logs x", "| started");
-    shell.sh("mkdir backups; skep backup-target set $PWD/backups >key; skep volume backup data").ok();
+    shell.sh("mkdir backups; skep backup-target set $PWD/backups --schedule off >key; skep volume backup data").ok();
     let run = shell.sh("skep volume backup --detach data").ok();
     // The stack has the volume's name, which stands for every `{name}`. A diff needs two revisions.
     let compose = "services: {app: {image: busybox, init: true, command: sleep $DAYS}}";

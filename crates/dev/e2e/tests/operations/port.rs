@@ -58,10 +58,10 @@ fn hashing_passwords_leaves_no_memory_behind() {
 #[test]
 fn a_backup_has_accounts_tokens_and_settings() {
     let Some(shell) = swarm(1, 0) else { return };
-    shell.sh("skep token create ci >token; skep settings set dashboard.port=8443; skep swarm backup file").ok();
+    shell.sh("skep token create ci >token; skep settings set dashboard.port=8443; echo word >word; skep swarm backup --passphrase-file word file").ok();
     shell.sh("docker swarm leave --force").ok();
     shell.soon("get https://$NODE1:8443", "(7)");
-    shell.sh("skep swarm restore --advertise-addr $NODE1 file").ok();
+    shell.sh("skep swarm restore --passphrase-file word --advertise-addr $NODE1 file").ok();
     shell.soon("get --oauth2-bearer $(cat token) https://$NODE1:8443/skep/session", "token ci");
 }
 

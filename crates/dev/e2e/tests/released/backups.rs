@@ -24,6 +24,7 @@ fn recover_restore_and_continue(release: &str) {
     let Some((hosts, lab)) = Upgrade::with_size(release, 1, 0) else { return };
     let Some(mut swarm) = Swarm::of(lab) else { return };
     swarm.export("OLD", &released(release).to_string_lossy());
+    swarm.put_target_on_other_disk();
     swarm.create("db", "data", "--label 'skep.backup=0 0 29 2 *' busybox sleep 1d");
     swarm.sh("docker exec $(docker ps -q) sh -c 'echo monday >/data/rows'").ok();
     swarm.sh("$OLD backup-target set $PWD/target --keep last=2 >key; $OLD volume backup data").ok();

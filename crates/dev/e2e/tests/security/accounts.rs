@@ -81,10 +81,10 @@ fn sessions_are_listed_and_ended_but_not_by_another_user() {
 #[test]
 fn a_restore_on_the_manager_keeps_a_rotated_root_and_its_workers() {
     let Some(shell) = swarm(1, 1) else { return };
-    shell.sh("skep swarm backup state; docker swarm ca --rotate").ok();
+    shell.sh("echo word >word; skep swarm backup --passphrase-file word state; docker swarm ca --rotate").ok();
     let authority = "docker swarm ca; docker swarm join-token --quiet worker";
     let rotated = shell.sh(authority).ok();
-    shell.sh("skep swarm restore --force state").ok();
+    shell.sh("skep swarm restore --passphrase-file word --force state").ok();
     assert_eq!(shell.sh(authority).ok(), rotated);
     shell.sh("docker service create --detach --name web --constraint node.role==worker skep/whoami").ok();
     shell.lab.await_running("web", 1);
@@ -94,7 +94,7 @@ fn a_restore_on_the_manager_keeps_a_rotated_root_and_its_workers() {
 fn a_restore_brings_no_revoked_session_back() {
     let Some(shell) = swarm(1, 0) else { return };
     let (_, session) = sign_in(&shell, 1, json!({}));
-    shell.sh("skep swarm backup state; skep account sign-out ada; skep swarm restore --force state").ok();
+    shell.sh("echo word >word; skep swarm backup --passphrase-file word state; skep account sign-out ada; skep swarm restore --passphrase-file word --force state").ok();
     let token = shell.sh("skep token create viewer").ok();
     shell.soon(&format!("get --oauth2-bearer {token} https://$NODE1/skep/session"), "viewer");
     assert!(!is_open(&shell, &session));
@@ -104,9 +104,9 @@ fn a_restore_brings_no_revoked_session_back() {
 fn a_restore_brings_no_removed_account_or_replaced_token_back() {
     let Some(shell) = swarm(1, 0) else { return };
     shell.sh("echo correct-horse | skep account create bob --role admin --password-stdin").ok();
-    shell.sh("skep token create leaked; skep token create kept; skep swarm backup state").ok();
+    shell.sh("skep token create leaked; skep token create kept; echo word >word; skep swarm backup --passphrase-file word state").ok();
     shell.sh("skep account rm bob; skep token rm leaked; skep token create leaked").ok();
-    shell.sh("skep swarm restore --force state").ok();
+    shell.sh("skep swarm restore --passphrase-file word --force state").ok();
     let left = shell.sh("skep account ls; skep token ls").ok();
     assert!(left.contains("ada") && left.contains("kept"), "{left}");
     assert!(!left.contains("bob") && !left.contains("leaked"), "{left}");

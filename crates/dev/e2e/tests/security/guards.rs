@@ -51,7 +51,7 @@ fn a_name_in_a_projects_folder_is_the_projects_own() {
     let _forward = Following::start(shell.script(&format!("cd shop; exec $SKEP port-forward {db} 0:80 >../address")));
     shell.soon("curl -s --noproxy '*' $(grep -om1 '127.0.0.1:[0-9]*' address)", "shop");
     has(&shop.exits(0, &format!("skep volume inspect data; skep explain {db}")), &["shop_data"]);
-    shop.exits(0, "mkdir ../target; skep backup target set $PWD/../target; skep backup now data");
+    shop.exits(0, "mkdir ../target; skep backup target set $PWD/../target --schedule off; skep backup now data");
     has(&shop.exits(0, "skep backup ls data"), &["shop_data"]);
     for command in
         ["backup ls", "timeline", "service explain", "volume inspect", "pod ls", "schedule history", "env ls -p"]

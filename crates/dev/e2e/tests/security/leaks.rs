@@ -150,7 +150,7 @@ fn no_lesser_role_log_or_alert_has_a_planted_secret() {
     cluster.soon("docker service ls --filter name=bank_sick", " 1/1 ");
     cluster.sh("for id in $(docker ps -qf name=bank_sick); do docker exec $id touch /broken; done").ok();
     cluster
-        .sh("docker exec bank_db.1 true --password=PlantedSecret; mkdir target; skep backup target set $PWD/target")
+        .sh("docker exec bank_db.1 true --password=PlantedSecret; mkdir target; skep backup target set $PWD/target --schedule off")
         .ok();
     cluster.sh("skep backup now bank_rows").fails("***");
     for failing in ["bank_sick", "bank_hooked", "bank_rows"] {

@@ -30,7 +30,10 @@ pub(super) async fn print(api: &Api, list: &List) -> anyhow::Result<()> {
         row,
         backed_up: ago(&row.last_backup),
         second_target: ago(&row.second_backup),
-        test_restore: ago(&row.tried_at),
+        test_restore: match row.proved.as_str() {
+            "" => ago(&row.tried_at),
+            proved => format!("{proved} {}", ago(&row.tried_at)),
+        },
     });
     list.print(&columns, rows)?;
 

@@ -1,7 +1,7 @@
 // All data of the swarm, with what a loss of all hosts would cost now.
 import { isAdmin, isOperator, post } from "../lib/api.js";
 import { html, url } from "../lib/html.js";
-import { useGet } from "../lib/load.js";
+import { useGet, useTick } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
 import { link, prose, tonedBadge } from "./basics.js";
 import { action, field } from "./dialog.js";
@@ -9,6 +9,8 @@ import { Consequences } from "./previews.js";
 import { table, timeColumn, timeOrNeverColumn } from "./table.js";
 
 const END_REHEARSAL = "/skep/recovery/end-rehearsal";
+/** The possible loss grows while the swarm is quiet, so the table is loaded again at this interval. */
+const AGE_SECONDS = 15;
 /**
  * The colour of each level of protection, and the answer that a stack's page gives for it.
  * @type {Record<string, { tone: Tone, answer: string } | undefined>}
@@ -50,7 +52,7 @@ export function policyAction({ Name }) {
 /** @param {{ trigger: unknown }} props */
 export function Protection({ trigger }) {
   /** @type {{ data?: BackupStatus, error?: string }} */
-  const { data, error } = useGet("/skep/backup-status", trigger);
+  const { data, error } = useGet("/skep/backup-status", `${trigger} ${useTick(AGE_SECONDS)}`);
   /** @type {Column<DataRow>[]} */
   const columns = [
     ["Name", (row) => row.Name, dataName],
@@ -59,6 +61,7 @@ export function Protection({ trigger }) {
     ["Schedule", (row) => row.Schedule, (row) => row.Schedule && html`<span class="unbroken">${row.Schedule}</span>`],
     timeOrNeverColumn("Last backup", (row) => row.LastBackup),
     timeColumn("Test restore", (row) => row.TriedAt),
+    ["Proved", (row) => row.Proved],
     ["Would lose", (row) => row.WouldLose],
   ];
   const preview = html`<${Consequences} dryRun=${() => post(`${END_REHEARSAL}?dryRun=1`)} />`;

@@ -27,7 +27,8 @@ use crate::state::ServerState;
 /// Key that encrypts the backup, as base64url of JSON. Like the credentials in `X-Registry-Auth` it must not be in the
 /// request line.
 const KEY_HEADER: &str = "x-skep-key";
-const KEY_MEANING: &str = r#"Key of the backup, as base64url of `{"Passphrase": …}` or `{"UnlockKey": …}`."#;
+const KEY_MEANING: &str =
+    "Key of the backup, as base64url of a JSON object with `Passphrase`, `UnlockKey` or `RecoveryKey`.";
 const DRY_RUN: &str = "With `1`, checks the request and describes its effect, but changes nothing.";
 /// Size limit of a backup. A larger snapshot would not reach another manager, either.
 const MAX_BACKUP_BYTES: usize = 1 << 30;

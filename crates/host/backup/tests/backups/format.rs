@@ -108,6 +108,8 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
     fixture.write("file", "12345");
     let details = Details {
         release: String::new(),
+        is_on_own_disk: false,
+        excluded: ["cache".to_owned()].into(),
         supersedes: Vec::new(),
         is_extra: true,
         folder: Some("/srv".to_owned()),
@@ -138,7 +140,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
     assert_eq!(stored["paths"], serde_json::json!(["/_data"]));
     assert_eq!(
         stored["description"],
-        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","revision":7,"companions":["shop_wal"],"stack_volumes":["db"],"disk_bytes":8192,"is_extra":true,"folder":"/srv","ancestors":["lost"],"began_at":5,"images":[{"name":"","id":"","snapshot":"","bytes":0}],"unsaved_images":{"app":"gone"}}"#
+        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","revision":7,"companions":["shop_wal"],"stack_volumes":["db"],"disk_bytes":8192,"is_extra":true,"folder":"/srv","ancestors":["lost"],"began_at":5,"images":[{"name":"","id":"","snapshot":"","bytes":0}],"unsaved_images":{"app":"gone"},"excluded":["cache"]}"#
     );
     let paused = fixture.back_up().unwrap();
     let dump = snapshot_of(execute(&fixture.dump_job(), Cursor::new(hook::end(0))).unwrap());

@@ -112,7 +112,10 @@ fn a_stack_is_backed_up_without_the_volumes_that_are_switched_off() {
     // The run fails for this one, and so tells the user.
     swarm.report("n1", |report| drop(report.volumes.remove("shop_lost")));
     let (names, told) = swarm.backs_up(ADMIN, Selection::Stack("shop".into()));
-    assert_eq!((&*names, &*told), ("shop_data shop_lost", "shop_cache is left out by skep.backup=off."));
+    assert_eq!(
+        (&*names, &*told),
+        ("shop_data shop_lost", "shop_cache is left out, because its backups are switched off.")
+    );
     assert_eq!(swarm.backs_up(ADMIN, Selection::All).0, "bank_data shop_data shop_lost");
     assert_eq!(swarm.backs_up(SHOP, Selection::All).0, DATA);
     assert_eq!(swarm.backs_up(SHOP, named(&["shop_cache"])).0, "shop_cache");

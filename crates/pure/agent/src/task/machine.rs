@@ -466,6 +466,8 @@ impl TaskMachine {
             Some(reported) if started.anonymous_volumes.is_empty() => reported.anonymous_volumes.clone(),
             Some(_) | None => started.anonymous_volumes.clone(),
         };
+        let reported_image = || self.task.status.container.as_ref()?.unpublished_image.clone();
+        let unpublished_image = started.unpublished_image.or_else(reported_image);
         self.task.status.container = Some(ContainerStatus {
             container_id,
             pid: started.pid,
@@ -473,6 +475,7 @@ impl TaskMachine {
             exposed_port,
             anonymous_volumes,
             hidden_files: started.hidden_files,
+            unpublished_image,
         });
         self.task.status.host_ports = host_ports(started.host_ports);
         self.task.status.addresses = started.addresses;

@@ -107,7 +107,7 @@ pub(super) fn follow(
     }
     let snapshots = BTreeMap::from_iter(names.into_iter().filter_map(|name| match &run.status.results[name] {
         JobResult::Saved { snapshot, .. } => Some((name.to_owned(), snapshot.clone())),
-        JobResult::Restored | JobResult::Tidied { .. } => None,
+        _ => None,
     }));
     if snapshots.is_empty() {
         return None;

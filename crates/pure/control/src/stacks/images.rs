@@ -97,6 +97,14 @@ pub fn images_in_use(view: &View) -> BTreeMap<&str, bool> {
     images.map(|image| (image, holdings.is_unpublished(image))).collect()
 }
 
+/// Returns the id of the image that the newest container with this name for it has, if no registry has that image.
+pub fn unpublished_image_of_tasks<'a>(view: &'a View, name: &str) -> Option<&'a str> {
+    let users = view.tasks().filter(|task| task.is_live() && task.spec.container.image == name);
+    let reported = users
+        .filter_map(|task| Some((task.meta.created_at, task.status.container.as_ref()?.unpublished_image.as_ref()?)));
+    reported.max().map(|(_, id)| id.as_str())
+}
+
 /// The orders of all nodes, from one view.
 #[derive(Debug, Default)]
 pub struct ImageOrders {

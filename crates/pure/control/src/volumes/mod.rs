@@ -182,6 +182,10 @@ fn is_closed(volume: &Stored<'_, Volume>) -> bool {
 pub(crate) fn record_report(view: &View, node: &NodeId, mut volumes: HostVolumes) -> Option<Change> {
     view.node(node)?;
     volumes.list_block_copies_set_aside();
+    if view.format() < Format::FIFTH {
+        volumes.tests_databases = false;
+        volumes.jobs.values_mut().flat_map(|jobs| jobs.values_mut()).for_each(JobState::reduce_to_fourth_format);
+    }
     if view.format() < Format::THIRD {
         volumes.block_copies.clear();
         volumes.drbd = None;

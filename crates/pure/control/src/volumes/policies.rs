@@ -12,7 +12,7 @@ use skep_model::data::volume::Volume;
 use skep_model::deploys::automation::other_tools;
 use skep_model::services::service::Service;
 use skep_model::{STACK_LABEL, ServiceId};
-use skep_store::View;
+use skep_store::{Format, View};
 
 use super::record::Record;
 use super::uses::{Group, Uses};
@@ -42,6 +42,7 @@ fn labels(uses: &Uses, name: &str) -> Option<Policy> {
     let other_schedule = || all.iter().find_map(|policy| policy.schedule.clone()).filter(|_| !first.is_off);
     Some(Policy {
         schedule: first.schedule.clone().or_else(other_schedule),
+        excluded: all.iter().flat_map(|policy| policy.excluded.iter().cloned()).collect(),
         retention: all.iter().filter_map(|policy| policy.retention).reduce(Retention::or_more),
         max_pause: least(|policy| policy.max_pause),
         standby: least(|policy| policy.standby),
@@ -73,6 +74,9 @@ pub(super) fn protection(view: &View, uses: &Uses, name: &str) -> Option<Protect
     let mut protection = stored.unwrap_or_default();
     protection.follow(&labels);
     protection.folder = uses.mounts(name).find_map(|(_, mount)| mount.folder.clone()).or(protection.folder);
+    if view.format() < Format::FIFTH {
+        protection.excluded.clear();
+    }
     if protection.folder.is_some() && !view.has_full_backups() {
         protection.off = Some(Off::UntilUsed);
     }

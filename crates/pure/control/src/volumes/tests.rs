@@ -2,6 +2,7 @@
 //! the crate `agent`. A transfer of data advances only when the test says so.
 
 mod backups;
+mod database_tests;
 mod disks;
 mod folders;
 mod homes;

@@ -6,6 +6,7 @@
 
 mod commands;
 mod dump;
+mod exclusions;
 mod history;
 mod key;
 mod key_change;
@@ -23,8 +24,9 @@ mod target;
 use serde::{Deserialize, Serialize};
 
 pub use self::commands::{BackupCommand, BackupCommands};
-pub use self::dump::{DumpMeter, hook_words};
-pub use self::history::{BackupFailure, BackupHistory, Trial};
+pub use self::dump::{DumpMeter, FILES_PER_DUMP, hook_words};
+pub use self::exclusions::EXCLUDE_LABEL;
+pub use self::history::{BackupFailure, BackupHistory, DatabaseTests, TEST_PERIOD, Trial};
 pub use self::key::{Credential, RecoveryKey};
 pub use self::key_change::{KeyChangeStep, RecoveryKeyChange};
 pub use self::lineage::{Lineage, dependable};
@@ -35,7 +37,8 @@ pub use self::recovery::{Recovery, RecoveryStep, StepState};
 pub use self::release::ReleaseBackup;
 pub use self::retention::Retention;
 pub use self::run::{
-    BackupRun, Job, LOADER_LABEL, Load, Loader, MAX_VOLUMES_PER_RUN, Part, Restoration, RunStatus, Stage, Work,
+    BackupRun, DatabaseTest, Job, LOADER_LABEL, Load, Loader, MAX_VOLUMES_PER_RUN, Part, Restoration, RunStatus, Stage,
+    Work,
 };
 pub use self::slot::TargetSlot;
 pub use self::target::{S3Target, SftpTarget, Target, check_word};
@@ -61,6 +64,10 @@ pub struct BackupTarget {
     pub schedule: Option<Schedule>,
     /// Retention of the swarm's state, and of the volumes whose labels have none.
     pub retention: Retention,
+    /// True if the place had no backups when it was set. In any other, the owner may first want to restore, so the
+    /// swarm's own first backup waits for its due time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_empty: bool,
 }
 
 /// Names a repository's content in a sentence.

@@ -51,9 +51,24 @@ pub enum JobResult {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_append_only: bool,
     },
+    /// An upkeep could not have the repository to itself, for this reason.
+    Postponed(String),
+    /// The database has opened its backup. A test that fails has only found out nothing.
+    Opened,
+    /// The database has refused its backup, for this reason.
+    NotOpened(String),
 }
 
 impl JobState {
+    /// Leaves out the news that a manager of release 0.4.0 cannot store.
+    pub fn reduce_to_fourth_format(&mut self) {
+        match self {
+            Self::Done(JobResult::Saved { snapshot, .. }) => snapshot.details.is_on_own_disk = false,
+            Self::Done(JobResult::Postponed(reason)) => *self = Self::Failed(std::mem::take(reason)),
+            _ => {}
+        }
+    }
+
     /// Leaves out the news that a manager of release 0.2.0 cannot store.
     pub fn reduce_to_second_format(&mut self) {
         match self {

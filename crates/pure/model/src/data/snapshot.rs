@@ -72,6 +72,12 @@ pub struct Details {
     /// Only for the swarm's state: the reason why each further image could not be saved, by its name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unsaved_images: BTreeMap<String, String>,
+    /// The paths from the volume's root that it lacks on purpose.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub excluded: BTreeSet<String>,
+    /// True if the target is on the disk that has the data. Only the swarm stores this, not the target.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_on_own_disk: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -230,6 +230,9 @@ pub struct ContainerStatus {
     /// For each volume that covers newer files of the image, the path of one such file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden_files: Vec<String>,
+    /// Id of the container's image, if the spec does not pin it and no registry is known to have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unpublished_image: Option<String>,
 }
 
 /// Container label with the services that a task needs, separated by commas. The leader adds it for the task's host.

@@ -2,7 +2,7 @@
 //! lines of the audit log, image builds and alerts.
 
 use skep_control::deploy_plan::fields::RESTART_FIELD;
-use skep_model::data::backup::{BackupRun, JobResult, SWARM_STATE, Work};
+use skep_model::data::backup::{BackupRun, JobResult, Loader, SWARM_STATE, Work};
 use skep_model::data::volume::Volume;
 use skep_model::deploys::stack::sealed::{CopyPurpose, SealedCopy};
 use skep_model::deploys::stack::{Origin, Revision, Stack};
@@ -80,6 +80,8 @@ pub fn of_docker_event(
     let is_detail = view.sealed_copy_of(&stack).is_some()
         || (!["", "updating"].contains(&attribute("updatestate.new")) && is_deploying(&stack));
     match (kind, change.map(|change| &change.object)) {
+        // The end of its restore or test has an entry.
+        ("service", _) if Loader::is_service_name(name) => None,
         ("stack", _) if sealed_copies::is_copy(view, name) => None,
         // The end of the try has an entry, and nothing is rolled back.
         ("stack", _)
@@ -265,14 +267,14 @@ fn of_run<'a>(run: &'a Stored<'_, BackupRun>) -> impl Iterator<Item = (&'a Strin
     let work = match run.spec.work {
         Work::Backup(_) => "backup",
         Work::Upkeep(_) => "test restore or removal of old snapshots",
+        Work::DatabaseTest(_) => "test of the backup",
         _ => "restore",
     };
     let target = if run.spec.slot.is_first() { "" } else { " in the second target" };
-    let failed = run
-        .status
-        .failures
-        .iter()
-        .map(move |(name, reason)| (name, (Tone::Bad, format!("The {work} of {name}{target} failed: {reason}"))));
+    let failed = run.status.failures.iter().map(move |(name, reason)| match run.spec.work {
+        Work::DatabaseTest(_) => (name, (Tone::Warning, format!("The {work} of {name} came to no result: {reason}"))),
+        _ => (name, (Tone::Bad, format!("The {work} of {name}{target} failed: {reason}"))),
+    });
     let done =
         run.status.results.iter().filter(|(name, _)| *name != SWARM_STATE).filter_map(
             move |(name, result)| match result {
@@ -280,7 +282,13 @@ fn of_run<'a>(run: &'a Stored<'_, BackupRun>) -> impl Iterator<Item = (&'a Strin
                     Some((name, (Tone::Good, format!("{name} was backed up{target} as {:.8}", snapshot.id))))
                 }
                 JobResult::Restored => Some((name, (Tone::Warning, format!("{name} was restored from a backup")))),
-                JobResult::Tidied { .. } => None,
+                JobResult::Opened => {
+                    Some((name, (Tone::Good, format!("The database has opened the backup of {name}"))))
+                }
+                JobResult::NotOpened(reason) => {
+                    Some((name, (Tone::Bad, format!("The database did not open the backup of {name}: {reason}"))))
+                }
+                JobResult::Tidied { .. } | JobResult::Postponed(_) => None,
             },
         );
     failed.chain(done)

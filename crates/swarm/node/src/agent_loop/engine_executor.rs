@@ -30,6 +30,7 @@ use skep_model::nodes::generic::GenericResource;
 use skep_model::nodes::kernel;
 use skep_model::nodes::node::NodeDescription;
 use skep_model::worker::images::is_bare_id;
+use skep_model::worker::images::pin_of;
 use skep_model::worker::plan::HostPlan;
 
 use skep_model::data::volume::Marker;
@@ -470,7 +471,11 @@ impl Executor for EngineExecutor {
             Ok(()) | Err(_) => {}
         }
         let record = self.engine.inspect(container_id).map_err(|error| error.to_string())?;
-        Ok(records::started(&record))
+        let (images, name) = (self.engine.images(), &record.config.image);
+        let is_only_on_nodes =
+            images.borrowed(name).is_some() || name.parse().is_ok_and(|name| images.unpublished(&name).is_some());
+        let unpublished_image = (is_only_on_nodes && pin_of(name).is_none()).then(|| record.image_id.clone());
+        Ok(Started { unpublished_image, ..records::started(&record) })
     }
 
     async fn listening(&self, container_id: &str, ports: &[u16], at_most: Duration) {

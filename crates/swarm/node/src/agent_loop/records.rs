@@ -21,6 +21,7 @@ pub(super) fn started(record: &ContainerRecord) -> Started {
         exposed_ports: record.config.exposed_ports.keys().cloned().collect(),
         anonymous_volumes: limited(record.mounts.iter().filter(|it| it.anonymous && it.rw).map(|it| &it.destination)),
         hidden_files: limited(record.mounts.iter().filter_map(|mount| mount.hidden_file.as_ref())),
+        unpublished_image: None,
     }
 }
 

@@ -9,6 +9,7 @@ use std::{fs, io};
 use futures_util::StreamExt;
 use skep_agent::spec::LABEL_SERVICE_NAME;
 use skep_engine::container::{ContainerRecord, ListOptions, LogsRequest, Status, StopOptions};
+use skep_model::Timestamp;
 use skep_model::data::backup::{Load, Loader};
 use skep_model::error::sentence;
 use skep_os::blocking;
@@ -33,25 +34,9 @@ const LINK_DEPTH: usize = 3;
 impl Work {
     /// Creates `data` with the files of a database that has loaded the dump. `key` is that of the restored copy.
     pub(super) async fn load_dump(&self, dump: &Path, load: &Load, key: &str, data: &Path) -> Result<()> {
-        let loader = self.ready_loader(&Loader::service_name(key)).await?;
-        let input = tokio::fs::File::open(dump).await.map_err(|error| format!("cannot read the dump: {error}"))?;
-        let fed = self.engine.feed_command(loader.id.as_str(), &load.command, input).await;
-        fed.map_err(|error| {
-            format!("the dump was not loaded: {}", sentence(&error).replacen("the hook", "its command", 1))
-        })?;
-
-        let mount = loader.mounts.iter().find(|mount| Path::new(&mount.destination) == Path::new(&load.mount_point));
-        let volume =
-            self.engine.volumes().inspect(&mount.ok_or("the database that loads the dump has no volume")?.name);
-        let volume = volume.map_err(|error| sentence(&error))?.mountpoint;
-        let others = loader.mounts.iter().filter(|other| other.kind == "volume" && Some(*other) != mount);
-        if let Some(other) = others.map(|other| &other.destination).find(|other| links_into(&volume, other, LINK_DEPTH))
-        {
-            return Err(format!(
-                "the database keeps a part of its files in {other}, but a dump fills one volume; load it by hand \
-                 from `skep backup cat`, and remove the hook so that both volumes are saved together"
-            ));
-        }
+        let loader = self.started_loader(key).await?;
+        self.await_setup(&loader, loader.state.started_at).await?;
+        let volume = self.feed_dump(&loader, dump, load).await?;
         // The volume ends with its task. The mount follows the rename, so the database still stops on these files.
         let scratch = self.scratch_folder().await?;
         let failed = |error: io::Error| format!("cannot take the files of the loaded database: {error}");
@@ -63,8 +48,33 @@ impl Work {
         blocking(move || skep_engine::volume::move_files(&scratch.data(), &place)).await.map_err(failed)
     }
 
+    /// Returns the folder of the volume that the dump has filled.
+    pub(super) async fn feed_dump(&self, loader: &ContainerRecord, dump: &Path, load: &Load) -> Result<PathBuf> {
+        let input = tokio::fs::File::open(dump).await.map_err(|error| format!("cannot read the dump: {error}"))?;
+        let fed = self.engine.feed_command(loader.id.as_str(), &load.command, input).await;
+        fed.map_err(|error| {
+            format!("the dump was not loaded: {}", sentence(&error).replacen("the hook", "its command", 1))
+        })?;
+        let volume = self.volume_of_loader(loader, load)?;
+        let others = loader.mounts.iter().filter(|other| other.kind == "volume").map(|other| &other.destination);
+        let mut others = others.filter(|other| Path::new(other) != Path::new(&load.mount_point));
+        if let Some(other) = others.find(|other| links_into(&volume, other, LINK_DEPTH)) {
+            return Err(format!(
+                "the database keeps a part of its files in {other}, but a dump fills one volume; load it by hand \
+                 from `skep backup cat`, and remove the hook so that both volumes are saved together"
+            ));
+        }
+        Ok(volume)
+    }
+
+    pub(super) fn volume_of_loader(&self, loader: &ContainerRecord, load: &Load) -> Result<PathBuf> {
+        let mount = loader.mounts.iter().find(|mount| Path::new(&mount.destination) == Path::new(&load.mount_point));
+        let volume = self.engine.volumes().inspect(&mount.ok_or("the temporary database has no volume")?.name);
+        Ok(volume.map_err(|error| sentence(&error))?.mountpoint)
+    }
+
     /// Returns the end of a container's output as the end of a sentence. The loader and its log go with the restore.
-    async fn last_lines(&self, container: &ContainerRecord) -> String {
+    pub(super) async fn last_lines(&self, container: &ContainerRecord) -> String {
         let request =
             LogsRequest { stdout: true, stderr: true, follow: false, tail: Some(3), since: None, until: None };
         let Ok(lines) = self.engine.logs(container.id.as_str(), request).await else { return String::new() };
@@ -73,36 +83,41 @@ impl Work {
         if text.is_empty() { text } else { format!(" and printed: {:.300}", skep_model::text::plain(&text)) }
     }
 
-    /// The usual images set a new database up behind a closed port or on loopback, and restart it. A load must not
-    /// begin before.
-    async fn ready_loader(&self, service: &str) -> Result<Arc<ContainerRecord>> {
-        let began = Instant::now();
+    /// Waits for the container of the loader with this key. It may have exited already.
+    pub(super) async fn started_loader(&self, key: &str) -> Result<Arc<ContainerRecord>> {
+        let (service, began) = (Loader::service_name(key), Instant::now());
         while began.elapsed() < START_TIME {
-            let mut all = self.engine.list(ListOptions { all: true }).into_iter();
-            let found = all.find(|it| {
-                it.task.is_some() && it.config.labels.get(LABEL_SERVICE_NAME).is_some_and(|name| name == service)
+            let found = self.engine.list(ListOptions { all: true }).into_iter().find(|it| {
+                it.task.is_some()
+                    && it.config.labels.get(LABEL_SERVICE_NAME) == Some(&service)
+                    && matches!(it.state.status, Status::Running | Status::Exited)
             });
-            match found {
-                Some(loader) if loader.state.status == Status::Running => {
-                    let may_stay_private = loader.config.exposed_ports.is_empty() || has_open_port(loader.state.pid);
-                    let patience = if may_stay_private { SETUP_TIME_OF_PRIVATE } else { SETUP_TIME };
-                    if accepts_clients(loader.state.pid)
-                        || crate::clock::now().since(loader.state.started_at) > patience
-                    {
-                        return Ok(loader);
-                    }
-                }
-                Some(loader) if loader.state.status == Status::Exited => {
-                    let (code, output) = (loader.state.exit_code, self.last_lines(&loader).await);
-                    return Err(format!(
-                        "the database does not start on an empty volume without a network: it exited with code {code}{output}"
-                    ));
-                }
-                Some(_) | None => {}
+            if let Some(loader) = found {
+                return Ok(loader);
             }
             sleep(CHECK_PERIOD).await;
         }
-        Err("the database that loads the dump did not start; check that this node is active".to_owned())
+        Err("the temporary database did not start; check that this node is active".to_owned())
+    }
+
+    /// The usual images set a new database up behind a closed port or on loopback, and restart it. A load must not
+    /// begin before.
+    pub(super) async fn await_setup(&self, loader: &ContainerRecord, since: Timestamp) -> Result<()> {
+        loop {
+            let loader = self.engine.inspect(loader.id.as_str()).map_err(|error| sentence(&error))?;
+            if loader.state.status == Status::Exited {
+                let (code, output) = (loader.state.exit_code, self.last_lines(&loader).await);
+                return Err(format!(
+                    "the database does not start on an empty volume without a network: it exited with code {code}{output}"
+                ));
+            }
+            let may_stay_private = loader.config.exposed_ports.is_empty() || has_open_port(loader.state.pid);
+            let patience = if may_stay_private { SETUP_TIME_OF_PRIVATE } else { SETUP_TIME };
+            if accepts_clients(loader.state.pid) || crate::clock::now().since(since) > patience {
+                return Ok(());
+            }
+            sleep(CHECK_PERIOD).await;
+        }
     }
 }
 

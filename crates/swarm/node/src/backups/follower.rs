@@ -156,6 +156,7 @@ impl Follower {
                 turns: self.turns.clone(),
                 reporter: self.reporter(&run),
                 cancel: cancel.clone(),
+                is_urgent: matches!(ordered.job, Job::Restore { .. } | Job::RestorePath { .. } | Job::RestoreImages(_)),
             },
             member: Arc::downgrade(&self.member),
             engine: self.engine.clone(),

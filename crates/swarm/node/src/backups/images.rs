@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use skep_backup::{Action, Backup, Expiry, Outcome, Repository, Source};
-use skep_control::stacks::images_in_use;
+use skep_control::stacks::{images_in_use, unpublished_image_of_tasks};
 use skep_image::{ImageId, ProgressSender};
 use skep_model::data::backup::{
     BackupTarget, Details, IMAGES, JobResult, RecoveryKey, Retention, SavedImage, Snapshot,
@@ -52,8 +52,8 @@ impl Work {
         let store = self.engine.images();
         for (name, is_unpublished) in images_in_use(view) {
             let pin = pin_of(name).filter(|pin| is_unpublished || saved.iter().any(|image| image.id == *pin));
-            let id = match pin {
-                Some(pin) => Ok(pin.parse().ok()),
+            let id = match pin.or_else(|| unpublished_image_of_tasks(view, name)) {
+                Some(id) => Ok(id.parse().ok()),
                 // The node that made the image may be gone. A copy that this host got from that node is then the image.
                 None => self.find_on_nodes(view, name).await.map(|id| id.or_else(|| store.borrowed(name))),
             };

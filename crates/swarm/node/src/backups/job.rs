@@ -13,14 +13,14 @@ use skep_backup::{Action, Backup, Expiry, Outcome, Repository, Source};
 use skep_engine::container::{ContainerRecord, Status};
 use skep_model::ServiceId;
 use skep_model::data::backup::{
-    BackupCommands, Details, Job, JobResult, Method, SWARM_STATE, SWARM_STATE_FILE, Snapshot,
+    BackupCommands, Details, Job, JobResult, Method, SWARM_STATE, SWARM_STATE_FILE, Snapshot, Target,
 };
 use skep_model::data::volume::Marker;
 use skep_model::error::sentence;
 use skep_os::blocking;
 use tokio::sync::mpsc;
 
-use super::process::{CANCELLED, Cue, Input, UNEXPECTED};
+use super::process::{CANCELLED, Cue, Failure, Input, UNEXPECTED};
 use super::restore::RestoreOrder;
 use super::work::{Result, Work};
 use crate::backup::BackupKey;
@@ -49,6 +49,7 @@ impl Work {
                 Box::pin(self.restore_path(marker, folder.as_deref(), snapshot, path)).await
             }
             Job::RestoreImages(images) => Box::pin(self.restore_images(images)).await,
+            Job::DatabaseTest(test) => Box::pin(self.test_database(test)).await,
             Job::Upkeep { trial, retention, keep, owner, gives_up_broken } => {
                 let (owner, keep) = (owner.clone(), keep.clone());
                 let expiry = Expiry { retention: *retention, owner, keep, gives_up_broken: *gives_up_broken };
@@ -161,9 +162,19 @@ impl Work {
     async fn back_up(&self, source: Source, details: &Details, input: Input<'_>) -> Result<JobResult> {
         let backup = Backup { source, host: self.hostname.clone(), details: details.clone() };
         match self.processes.perform(Action::Backup { repository: self.repository(), backup }, input).await? {
-            Outcome::Saved { snapshot, added_bytes } => Ok(JobResult::Saved { snapshot, added_bytes, pause: None }),
+            Outcome::Saved { mut snapshot, added_bytes } => {
+                snapshot.details.is_on_own_disk = self.is_target_on_own_disk(details).await;
+                Ok(JobResult::Saved { snapshot, added_bytes, pause: None })
+            }
             _ => Err(UNEXPECTED.to_owned()),
         }
+    }
+
+    async fn is_target_on_own_disk(&self, details: &Details) -> bool {
+        let Target::Folder(target) = self.processes.target.clone() else { return false };
+        let data = details.folder.as_ref().map_or_else(|| self.mountpoint().ok(), |folder| Some(folder.into()));
+        let data = data.unwrap_or_else(|| self.engine.config().data_root.clone());
+        blocking(move || skep_os::du::are_on_one_disk(target.as_ref(), &data)).await
     }
 
     async fn tidy(&self, trial: Option<&str>, expiry: Expiry) -> Result<JobResult> {
@@ -175,9 +186,11 @@ impl Work {
         }
         let action = Action::Forget { repository: self.repository(), expiry: expiry.clone() };
         let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
-        match self.processes.perform(action, Input::Nothing).await? {
-            Outcome::AppendOnly => Ok(JobResult::Tidied { kept: 0, removed: 0, is_append_only: true }),
-            Outcome::Forgotten { removed, kept } => {
+        match self.processes.perform_unless_locked(action, Input::Nothing).await {
+            Err(Failure::Locked(reason)) => Ok(JobResult::Postponed(reason)),
+            Err(Failure::Final(reason)) => Err(reason),
+            Ok(Outcome::AppendOnly) => Ok(JobResult::Tidied { kept: 0, removed: 0, is_append_only: true }),
+            Ok(Outcome::Forgotten { removed, kept }) => {
                 if self.volume() == SWARM_STATE && !removed.is_empty() {
                     self.forget_images(&kept, expiry).await?;
                 }

@@ -14,6 +14,7 @@
 //! the backups.
 
 mod commands;
+mod database_test;
 mod dump;
 mod follower;
 mod images;

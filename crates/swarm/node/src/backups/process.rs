@@ -73,10 +73,14 @@ pub(super) enum Input<'a> {
     Parts(&'a [Vec<u8>]),
 }
 
-enum Failure {
+pub(super) enum Failure {
     /// Nothing was done, so the attempt can be repeated.
     Locked(String),
     Final(String),
+}
+
+fn cancelled() -> Failure {
+    Failure::Final(CANCELLED.to_owned())
 }
 
 pub(super) struct Processes {
@@ -86,35 +90,39 @@ pub(super) struct Processes {
     pub(super) turns: Arc<Semaphore>,
     pub(super) reporter: Reporter,
     pub(super) cancel: CancellationToken,
+    /// True if somebody waits for the job, so that its processes have the usual priority.
+    pub(super) is_urgent: bool,
 }
 
 impl Processes {
     /// Returns when the action's process has ended, also if the job is cancelled.
-    pub(super) async fn perform(&self, action: Action, mut input: Input<'_>) -> Result<Outcome, String> {
+    pub(super) async fn perform(&self, action: Action, input: Input<'_>) -> Result<Outcome, String> {
+        let result = self.perform_unless_locked(action, input).await;
+        result.map_err(|(Failure::Locked(reason) | Failure::Final(reason))| reason)
+    }
+
+    /// The same, but tells a lock that has stayed from any other failure.
+    pub(super) async fn perform_unless_locked(&self, action: Action, mut input: Input<'_>) -> Result<Outcome, Failure> {
         let job = Job { target: self.target.clone(), action };
         let mut gives_up_at = None;
         let mut delay = FIRST_RETRY;
         loop {
             let reason = match self.attempt(&job, &mut input).await {
-                Ok(outcome) => return Ok(outcome),
-                Err(Failure::Final(reason)) => return Err(reason),
                 Err(Failure::Locked(reason)) => reason,
+                result => return result,
             };
             if Instant::now() >= *gives_up_at.get_or_insert_with(|| Instant::now() + LOCKED_PATIENCE) {
-                return Err(reason);
+                return Err(Failure::Locked(reason));
             }
             tracing::info!(volume = self.volume, reason, "a backup job waits for a lock");
-            self.cancel.run_until_cancelled(tokio::time::sleep(delay)).await.ok_or(CANCELLED)?;
+            self.cancel.run_until_cancelled(tokio::time::sleep(delay)).await.ok_or_else(cancelled)?;
             delay = LONGEST_RETRY.min(delay * 2);
         }
     }
 
     async fn attempt(&self, job: &Job, input: &mut Input<'_>) -> Result<Outcome, Failure> {
-        let cancelled = || Failure::Final(CANCELLED.to_owned());
         let turn = self.cancel.run_until_cancelled(self.turns.acquire()).await.ok_or_else(cancelled)?;
-        // Somebody waits for a restore.
-        let is_urgent = matches!(job.action, Action::Restore { .. } | Action::Extract { .. });
-        let engine = self.engine.clone();
+        let (engine, is_urgent) = (self.engine.clone(), self.is_urgent);
         let on_start = move |pid| {
             if !is_urgent {
                 engine.give_low_priority(pid);

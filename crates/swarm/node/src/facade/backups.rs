@@ -1,6 +1,6 @@
 //! Reads a backup target on behalf of a user. Each call runs a child process, and has a time limit.
 
-use skep_access::{Listing, StateChoice, TargetContent};
+use skep_access::{Listing, OtherTarget, StateChoice, TargetContent};
 use skep_backup::Repository;
 use skep_cluster::{NodeError, Result};
 use skep_control::recovery::Source;
@@ -83,20 +83,21 @@ impl Node {
         request: RestoreRequest,
         from: StateInTarget,
     ) -> Result<(NodeId, Vec<String>)> {
-        let StateInTarget { target, key, snapshot, swarm, with_data } = from;
         self.inner.may_restore(&request)?;
+        let StateInTarget { mut target, key, snapshot, swarm, with_data } = from;
         let queries = &self.inner.host().backups.queries;
-        let refuse = |reason: String| NodeError::BadRequest(format!("cannot restore from {target}: {reason}"));
-        let states =
-            queries.catalog(target.clone(), key.clone(), vec![SWARM_STATE.to_owned()]).await?.pop().unwrap_or_default();
-        if let Some(problem) = states.problem {
-            return Err(NodeError::BadRequest(problem));
-        }
-        let StateChoice { snapshot: state, until, newest, mut notes } =
-            StateChoice::of(&states, &snapshot, &swarm, crate::clock::now()).map_err(refuse)?;
-        let (file, seal) = queries.fetch_state(target.clone(), &key, &state).await?;
-        let listings =
+        let mut choice = self.choose_state(&target, &key, &snapshot, &swarm).await?;
+        let mut listings =
             if with_data { Some(queries.catalog(target.clone(), key.clone(), Vec::new()).await?) } else { None };
+        if let Some(named) = listings.as_ref().filter(|_| snapshot.is_empty())
+            && let Some((other, listed)) = self.newer_target(&target, &key, named, &mut choice).await
+        {
+            choice = self.choose_state(&other, &key, "", &swarm).await?;
+            choice.notes.push(format!("The data comes from the other target, {other}, whose backups are newer."));
+            (target, listings) = (other, Some(listed));
+        }
+        let StateChoice { snapshot: state, until, newest, mut notes } = choice;
+        let (file, seal) = queries.fetch_state(target.clone(), &key, &state).await?;
         let newest = match newest {
             Some(newest) => match self.read_state(&target, &key, &newest).await {
                 Ok(view) => Some(view),
@@ -111,6 +112,53 @@ impl Node {
         let source = Source { target, key, state, newest, until, listings };
         let (node_id, plan) = self.inner.restore(RestoreRequest { key: seal, ..request }, file, Some(source)).await?;
         Ok((node_id, [plan, notes].concat()))
+    }
+
+    async fn choose_state(&self, target: &Target, key: &RecoveryKey, id: &str, swarm: &str) -> Result<StateChoice> {
+        let listed =
+            self.inner.host().backups.queries.catalog(target.clone(), key.clone(), vec![SWARM_STATE.to_owned()]);
+        let states = listed.await?.pop().unwrap_or_default();
+        if let Some(problem) = states.problem {
+            return Err(NodeError::BadRequest(problem));
+        }
+        StateChoice::of(&states, id, swarm, crate::clock::now())
+            .map_err(|reason| NodeError::BadRequest(format!("cannot restore from {target}: {reason}")))
+    }
+
+    /// Returns the lost swarm's other target with its listings, if the recovery is to use that one. Otherwise the
+    /// choice gets a note on what that target may have.
+    async fn newer_target(
+        &self,
+        named: &Target,
+        key: &RecoveryKey,
+        listings: &[Listing],
+        choice: &mut StateChoice,
+    ) -> Option<(Target, Vec<Listing>)> {
+        let lost = self.read_state(named, key, &choice.snapshot).await.ok()?;
+        let other = lost.backup_target(skep_control::recovery::slot_of(&lost, named, listings).other())?;
+        let other = other.spec.target.clone();
+        let listed = self.inner.host().backups.queries.catalog(other.clone(), key.clone(), Vec::new()).await;
+        let volumes = OtherTarget::wanted_volumes(&lost);
+        let problem = match listed {
+            Err(error) => error.to_string(),
+            Ok(ref listed) if let Some(problem) = listed.iter().find_map(|it| it.problem.as_ref()) => problem.clone(),
+            Ok(listed) => {
+                match OtherTarget::compare(&choice.snapshot, &volumes, listings, &listed, crate::clock::now()) {
+                    OtherTarget::IsAhead => return Some((other, listed)),
+                    OtherTarget::HasNewer(names) if names.is_empty() => return None,
+                    OtherTarget::HasNewer(names) => {
+                        let names = names.join(", ");
+                        choice.notes.push(format!(
+                            "The other target, {other}, has newer backups of {names}, but not of all volumes. To use \
+                         it, recover from there."
+                        ));
+                        return None;
+                    }
+                }
+            }
+        };
+        choice.notes.push(format!("The other target, {other}, may have newer backups, but cannot be read: {problem}."));
+        None
     }
 
     async fn read_state(&self, target: &Target, key: &RecoveryKey, snapshot: &Snapshot) -> Result<View> {

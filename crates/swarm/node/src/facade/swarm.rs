@@ -2,6 +2,7 @@
 
 use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;
+use skep_model::data::backup::TargetSlot;
 use skep_model::nodes::cluster::Cluster;
 
 use super::Node;
@@ -41,7 +42,13 @@ impl Node {
 
     /// Makes this host the only manager of the swarm in a backup. If that is refused, nothing changes.
     #[boxed]
-    pub async fn swarm_restore(&self, request: RestoreRequest, file: Vec<u8>) -> Result<NodeId> {
+    pub async fn swarm_restore(&self, mut request: RestoreRequest, file: Vec<u8>) -> Result<NodeId> {
+        // A manager that goes back to its own export has the key.
+        if let Some(view) = self.view().ok().filter(|_| request.key.recovery_key.is_empty())
+            && let Some(target) = view.backup_target(TargetSlot::First)
+        {
+            target.spec.key.printable().expose().clone_into(&mut request.key.recovery_key);
+        }
         Ok(self.inner.restore(request, file, None).await?.0)
     }
 

@@ -68,8 +68,9 @@ async fn a_backup_becomes_a_swarm_of_one_manager_elsewhere() {
 async fn what_is_no_whole_backup_is_refused_and_changes_nothing() {
     let hosts = cluster(0).await;
     hosts[0].node.service_create(service("web", 1)).await.unwrap();
-    let clear = backup(&hosts[0].node, BackupKey::default()).await;
-    let sealed = backup(&hosts[0].node, passphrase("horse")).await;
+    let unsealed = hosts[0].node.swarm_backup(BackupKey::default()).await.map(drop).unwrap_err();
+    assert!(unsealed.to_string().contains("must be encrypted: add --passphrase-file"), "{unsealed}");
+    let file = backup(&hosts[0].node, passphrase("horse")).await;
     let fresh = Host::new("fresh").await;
     let refused = async |file: Vec<u8>, key: BackupKey, words: &str| {
         let error = fresh.node.swarm_restore(onto(&fresh, false, key), file).await.unwrap_err();
@@ -77,41 +78,41 @@ async fn what_is_no_whole_backup_is_refused_and_changes_nothing() {
         assert_eq!((error.kind(), fresh.node.local_state()), (ErrorKind::Invalid, LocalState::Inactive));
         assert!(!swarm_dir(&fresh).exists() && !swarm_dir(&fresh).with_extension("restoring").exists());
     };
-    let none = BackupKey::default();
-    let line_end = clear.iter().position(|byte| *byte == b'\n').unwrap();
-    for cut in [line_end + 1, line_end + 3, line_end + 40, clear.len() - 1] {
-        refused(clear[..cut].to_vec(), none.clone(), "truncated").await;
+    let key = passphrase("horse");
+    let line_end = file.iter().position(|byte| *byte == b'\n').unwrap();
+    for cut in [line_end + 1, line_end + 3, line_end + 40, file.len() - 1] {
+        refused(file[..cut].to_vec(), key.clone(), "truncated").await;
     }
     for cut in [0, 10, line_end] {
-        refused(clear[..cut].to_vec(), none.clone(), "not a backup").await;
+        refused(file[..cut].to_vec(), key.clone(), "not a backup").await;
     }
     let flip = |at: usize| {
-        let mut changed = clear.clone();
+        let mut changed = file.clone();
         changed[at] ^= 1;
         changed
     };
-    for at in [line_end + 5, line_end + 500, clear.len() - 1] {
-        refused(flip(at), none.clone(), "altered or damaged").await;
+    for at in [line_end + 5, line_end + 500, file.len() - 1] {
+        refused(flip(at), key.clone(), "altered").await;
     }
     // A change of the first line is detected as well.
-    let index = clear.windows(8).position(|window| window == b"\"index\":").unwrap() + 8;
+    let index = file.windows(8).position(|window| window == b"\"index\":").unwrap() + 8;
     // A zero as the first of several digits would be no JSON.
-    let digits = clear[index..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-    refused(flip(index + digits - 1), none.clone(), "altered or damaged").await;
-    refused([clear.as_slice(), b"more"].concat(), none.clone(), "something follows its end").await;
-    let newer = String::from_utf8_lossy(&clear[..line_end]).replace("\"skep_backup\":1", "\"skep_backup\":7");
-    refused([newer.as_bytes(), &clear[line_end..]].concat(), none.clone(), "has format 7").await;
-    refused(b"hello\n".to_vec(), none.clone(), "not a backup").await;
-    refused(sealed.clone(), none.clone(), "give it with --passphrase-file").await;
-    refused(sealed, passphrase("pony"), "the passphrase is not the one it was sealed with").await;
+    let digits = file[index..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    refused(flip(index + digits - 1), key.clone(), "altered").await;
+    refused([file.as_slice(), b"more"].concat(), key.clone(), "something follows its end").await;
+    let newer = String::from_utf8_lossy(&file[..line_end]).replace("\"skep_backup\":1", "\"skep_backup\":7");
+    refused([newer.as_bytes(), &file[line_end..]].concat(), key.clone(), "has format 7").await;
+    refused(b"hello\n".to_vec(), key.clone(), "not a backup").await;
+    refused(file.clone(), BackupKey::default(), "give it with --passphrase-file").await;
+    refused(file.clone(), passphrase("pony"), "the passphrase is not the one it was sealed with").await;
 
-    let restored = onto(&fresh, false, none.clone());
-    fresh.node.swarm_restore(restored.clone(), clear.clone()).await.unwrap();
-    let again = fresh.node.swarm_restore(restored, clear.clone()).await.unwrap_err();
+    let restored = onto(&fresh, false, key.clone());
+    fresh.node.swarm_restore(restored.clone(), file.clone()).await.unwrap();
+    let again = fresh.node.swarm_restore(restored, file.clone()).await.unwrap_err();
     assert!(again.to_string().contains("add --give-up swarm") && again.kind() == ErrorKind::Conflict, "{again}");
     let second = Host::new("second").await;
     second.join_as_manager(&fresh).await;
-    let error = fresh.node.swarm_restore(onto(&fresh, true, none), clear).await.unwrap_err();
+    let error = fresh.node.swarm_restore(onto(&fresh, true, key), file).await.unwrap_err();
     assert!(error.to_string().contains("this node is one of 2 managers"), "{error}");
     assert_eq!(fresh.node.node_list().unwrap().len(), 3);
 }
@@ -121,12 +122,12 @@ async fn a_manager_goes_back_to_its_own_backup_as_the_same_node() {
     let mut hosts = cluster(0).await;
     hosts[0].node.service_create(service("web", 2)).await.unwrap();
     eventually("2 tasks run", 10, || running(&hosts[0].node).len() == 2).await;
-    let file = backup(&hosts[0].node, BackupKey::default()).await;
+    let file = backup(&hosts[0].node, passphrase("horse")).await;
     let containers = hosts[0].fake.running();
     hosts[0].node.service_create(service("later", 1)).await.unwrap();
     eventually("3 containers run", 10, || hosts[0].fake.running().len() == 3).await;
     let id = hosts[0].node.info().node_id.unwrap();
-    let request = onto(&hosts[0], true, BackupKey::default());
+    let request = onto(&hosts[0], true, passphrase("horse"));
     assert_eq!(hosts[0].node.swarm_restore(request, file).await.unwrap(), id);
     assert!(hosts[0].node.service_inspect("later").is_err());
     eventually("what came later is gone, the rest was not touched", 10, || hosts[0].fake.running() == containers).await;

@@ -169,6 +169,7 @@ impl Keeper {
     fn publish(&self) {
         let Some(disk) = self.disk.as_deref() else { return };
         let mut new = HostVolumes { arriving: self.arrivals.states(), problems: self.steps.problems(), ..disk.clone() };
+        new.tests_databases = true;
         self.sizes.fill_in(&mut new);
         self.standbys.fill_in(&mut new);
         self.block_copies.borrow().fill_in(&mut new);

@@ -22,7 +22,9 @@ fn data_name(owner: &Owner, kind: Kind) -> Verdict<String> {
 
 pub(super) fn protect(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     if owner.protected.is_empty() {
-        owner.world.run("mkdir ~/target; skep backup target set ~/target --keep last=1 >~/key")?;
+        owner
+            .world
+            .run("ln -s $OTHER_DISK ~/target; skep backup target set ~/target --schedule off --keep last=1 >~/key")?;
     }
     let name = data_name(owner, kind)?;
     if owner.protected.insert(name.clone()) {

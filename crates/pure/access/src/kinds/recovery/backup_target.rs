@@ -1,11 +1,12 @@
 //! Sets and removes the swarm's backup target, which is the place where its backups are stored (ADR 0030).
 
+use super::uploads;
 use skep_model::data::backup::policy::SCHEDULE_LABEL;
-use skep_model::data::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot, Work};
+use skep_model::data::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot};
 use skep_model::error::Invalid;
 use skep_model::resource::Resource;
 use skep_model::services::service::ServiceSpec;
-use skep_store::{Change, View};
+use skep_store::{Change, Format, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -59,7 +60,7 @@ pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Ad
     let (present, other) = (stored(view, slot), stored(view, slot.other()));
     let fresh_key = RecoveryKey::new(request.facts.keys[0]);
     // Both targets have the same key.
-    let wanted = settings(requested, present, other.map_or(&fresh_key, |other| &other.key))
+    let mut wanted = settings(requested, present, other.map_or(&fresh_key, |other| &other.key))
         .map_err(|invalid| Denied::BadRequest(invalid.0))?;
     if other.is_some_and(|other| is_same_place(&other.target, &wanted.target)) {
         return Err(Denied::BadRequest(format!("{} is the swarm's other target already", wanted.target)));
@@ -70,6 +71,7 @@ pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Ad
     }
     let is_key_new = wanted.key == fresh_key;
     let content = probe(request, &wanted, is_key_new)?;
+    wanted.was_empty |= content == TargetContent::New && view.format() >= Format::FIFTH;
 
     let mut warnings = Vec::new();
     if is_key_new {
@@ -86,10 +88,10 @@ pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Ad
         warnings.push("The same recovery key opens both targets.".to_owned());
     }
     if present.is_none() && slot.is_first() && requested.schedule.is_empty() {
-        warnings.push(
-            "Volumes are backed up daily; --schedule changes that. `skep backup now` makes the first backup."
-                .to_owned(),
-        );
+        warnings.push("Volumes are backed up daily; --schedule changes that.".to_owned());
+    }
+    if slot.is_first() && (replaced.is_some() || present.is_none_or(|present| present.schedule.is_none())) {
+        warnings.extend(uploads::of_target(view, &wanted));
     }
     warnings.extend(pitfalls(view, slot, &wanted));
 
@@ -130,7 +132,7 @@ fn settings(
         "" => present.map_or(Retention::USUAL, |present| present.retention),
         text => text.parse().map_err(|problem| Invalid(format!("invalid retention {text:.200}: {problem}")))?,
     };
-    Ok(BackupTarget { target, key, schedule, retention })
+    Ok(BackupTarget { target, key, schedule, retention, was_empty: kept.is_some_and(|kept| kept.was_empty) })
 }
 
 /// Comes after all other checks, because it writes to the target.
@@ -183,9 +185,9 @@ fn left_behind(old: &BackupTarget) -> String {
     format!("The backups in {} stay there. Reading them needs their recovery key, so keep your copy of it.", old.target)
 }
 
-/// An upkeep that nobody waits for does not count: the leader ends it with its target.
+/// An upkeep or a test that nobody waits for does not count: the leader ends it with its target.
 pub(super) fn volume_in_work(view: &View, slot: TargetSlot) -> Option<String> {
-    let counts = |run: &BackupRun| run.slot == slot && (run.is_requested || !matches!(run.work, Work::Upkeep(_)));
+    let counts = |run: &BackupRun| run.slot == slot && (run.is_requested || !run.work.is_chore());
     let mut under_way = view.all::<BackupRun>().filter(|run| counts(run.spec) && !run.status.stage.has_ended());
     under_way.find_map(|run| run.spec.work.volumes().pop_first().map(str::to_owned))
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
-use skep_model::data::backup::policy::SCHEDULE_LABEL;
 use skep_model::data::backup::{BackupRun, MAX_VOLUMES_PER_RUN, SWARM_STATE, TargetSlot, Work};
 use skep_model::data::volume::{Home, Volume};
 use skep_model::id::base36_25;
@@ -102,7 +101,9 @@ fn gather(
         let name = volume.name;
         match volume.status.home {
             Home::Unused | Home::Forgotten => {}
-            _ if switched_off.contains(name) => warnings.push(format!("{name} is left out by {SCHEDULE_LABEL}=off.")),
+            _ if switched_off.contains(name) => {
+                warnings.push(format!("{name} is left out, because its backups are switched off."))
+            }
             Home::EveryHost => warnings.push(format!("{name} is left out, because each node keeps its own copy.")),
             Home::Node { .. } => chosen.push(volume),
         }

@@ -87,6 +87,7 @@ fn consequence(run: &Stored<'_, BackupRun>) -> String {
         Work::Restore { .. } => format!("The restore of {names} is cancelled, and replaces no data."),
         Work::RestorePath { .. } | Work::RestoreImages(_) => format!("The restore into {names} is cancelled."),
         Work::Upkeep(_) => format!("The test restore and the removal of old snapshots of {names} are cancelled."),
+        Work::DatabaseTest(_) => format!("The test of the backup of {names} is cancelled."),
     }
 }
 

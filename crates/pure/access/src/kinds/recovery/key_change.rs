@@ -33,7 +33,7 @@ pub(crate) fn begin(request: &Request<'_>, key: &RecoveryKey) -> Result<Admitted
     if let Some(last) = view.get::<RecoveryKeyChange>(ONLY).filter(|last| !last.status.has_ended()) {
         return match last.spec.new == *key {
             true => Ok(request.admit(Vec::new())),
-            false => refuse("somebody else is changing the recovery key right now: get the new key from them"),
+            false => Err(Denied::Busy("the recovery key is being changed: try again when that has ended".to_owned())),
         };
     }
     if targets(view).iter().any(|(_, target)| target.key == *key) {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use skep_model::Timestamp;
-use skep_model::data::backup::{Recovery, RecoveryStep, StepState, Target};
+use skep_model::data::backup::{BackupTarget, Recovery, RecoveryStep, StepState, Target};
 use skep_model::data::volume::Volume;
 use skep_model::resource::{ONLY, Resource};
 use skep_model::services::task::{Task, TaskState};
@@ -25,7 +25,8 @@ use crate::target_address::is_same_place;
 pub(crate) fn resume(request: &Request<'_>, target: &Target, snapshot: &str, is_production: bool) -> Result<Admitted> {
     let view = request.view;
     let mut recovery = view.recovery().cloned().unwrap_or_default();
-    let is_same_target = view.backup_target(recovery.slot).is_some_and(|it| is_same_place(&it.spec.target, target));
+    // The recovery may have gone on in the other target, whose backups were newer.
+    let is_same_target = view.all::<BackupTarget>().any(|it| is_same_place(&it.spec.target, target));
     let is_same = is_same_target && is_production != recovery.is_rehearsal;
     let Some(state) = recovery.state.as_ref().filter(|state| is_same && state.id.starts_with(snapshot)) else {
         return Err(Denied::BadRequest(

@@ -5,6 +5,7 @@
 //! into a new swarm.
 
 mod choose;
+mod database_test;
 pub(crate) mod recovery;
 mod renamed;
 mod source;
@@ -12,15 +13,17 @@ mod source;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::data::backup::{
-    BackupHistory, BackupRun, Consistency, Lineage, Restoration, SWARM_STATE, Snapshot, Work,
+    BackupHistory, BackupRun, Consistency, Lineage, Restoration, SWARM_STATE, Snapshot, TargetSlot, Work,
 };
 use skep_model::data::volume::{Home, HostVolumes, Volume};
+use skep_model::deploys::stack::sealed::BackupCheck;
 use skep_model::names::is_volume_name;
 use skep_model::time::in_words;
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
 
 use self::choose::{Catalog, Choice};
+pub use self::database_test::database_test;
 use self::renamed::Renamed;
 pub use self::source::why_not_loadable;
 pub(crate) use self::source::{in_place, isolated};
@@ -334,6 +337,17 @@ fn effect_on(view: &View, name: &str, source: &Restoration, now: Timestamp) -> S
     }
     if snapshot.consistency.is_some() && !view.lineage().includes(snapshot) {
         sentence += &format!(" It is ANOTHER SWARM's: {:.8}, on the host {}.", snapshot.details.swarm, snapshot.host);
+    }
+    if !snapshot.details.excluded.is_empty() {
+        sentence += &format!(" It lacks the excluded {}.", list(&snapshot.details.excluded));
+    }
+    let tests = view.backup_history(TargetSlot::First, from).map(|history| &history.database_tests);
+    if tests.is_some_and(|tests| tests.refusal.is_some() && tests.last_tested == snapshot.id) {
+        sentence += " The database could NOT OPEN it in a test.";
+    }
+    let check = snapshot.details.stack.as_ref().and_then(|stack| view.get::<BackupCheck>(stack));
+    if let Some(reason) = check.and_then(|check| check.status.failure.as_ref()) {
+        sentence += &format!(" The last check of its stack's backup has FAILED: {reason:.300}.");
     }
     if snapshot.consistency == Some(Consistency::Live) {
         sentence += " It was made without a pause, so its files may be of different instants.";

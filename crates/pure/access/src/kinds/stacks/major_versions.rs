@@ -13,6 +13,7 @@ use skep_model::data::volume::database::{Database, UnsupportedStep, mark_server}
 use skep_model::data::volume::mounts::HomedMount;
 use skep_model::deploys::stack::plan::DataPlan;
 use skep_model::deploys::stack::{Content, Conversion, DataStep, StackService};
+use skep_model::nodes::disk::is_nearly_full;
 use skep_model::services::service::{Mode, Service, ServiceSpec};
 use skep_model::services::task::{ContainerSpec, Mount, MountKind};
 use skep_model::{Labels, ServiceId};
@@ -286,6 +287,12 @@ fn conversion(view: &View, present: &Present<'_>, mismatch: &Mismatch<'_>) -> st
                     do: skep backup target set /var/backups/skep"
                 .to_owned(),
         );
+    }
+    if let Some(full) = view.nodes().find(|node| home(view, &mount.name) == Some(&node.id) && is_nearly_full(node)) {
+        return Err(format!(
+            "That needs room for a second copy of the data, but the disk of {} is nearly full: see `skep node df`",
+            full.description.hostname
+        ));
     }
     check_restorable(view, &mount.name)?;
     let own = spec.task.container.mounts.iter().find(|own| own.target == mount.target);

@@ -47,6 +47,8 @@ struct Work<'a> {
     ids: &'a mut dyn IdSource,
     request: &'a SealedCopy,
     progress: CopyProgress,
+    /// True if this step has found no node for the copy.
+    lacks_room: bool,
 }
 
 /// A failure that is no service's.
@@ -87,7 +89,7 @@ pub(super) fn reconcile(plan: &mut Plan, view: &View, ids: &mut dyn IdSource) {
     });
     let turn = unfinished.iter().position(|copy| copy.status.stage != CopyStage::Waiting || may_begin(view, copy.spec));
     for (position, copy) in unfinished.iter().enumerate() {
-        let mut work = Work { plan, view, ids, request: copy.spec, progress: copy.status.clone() };
+        let mut work = Work { plan, view, ids, request: copy.spec, progress: copy.status.clone(), lacks_room: false };
         if !is_wanted(view, copy.spec) {
             work.end(Some(failure("it was cancelled".to_owned())));
         } else if Some(position) != turn {
@@ -95,9 +97,9 @@ pub(super) fn reconcile(plan: &mut Plan, view: &View, ids: &mut dyn IdSource) {
         } else if let Err(failure) = work.advance() {
             work.end(Some(failure));
         }
-        let progress = work.progress;
+        let Work { progress, lacks_room, .. } = work;
         if progress != *copy.status {
-            checks::record(plan, view, copy.spec, &progress);
+            checks::record(plan, view, copy.spec, &progress, lacks_room);
             plan.push(view.put(copy.with_status(progress)));
         }
     }

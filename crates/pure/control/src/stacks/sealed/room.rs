@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_access::SealedStack;
-use skep_model::data::backup::Restoration;
+use skep_model::data::backup::{FILES_PER_DUMP, Restoration};
 use skep_model::data::volume::mounts::of_slot;
 use skep_model::deploys::stack::sealed::{CopyProgress, CopyStage, FreeRoom, NodeRoom, SealedCopy};
 use skep_model::monitoring::usage::Sample;
@@ -21,8 +21,6 @@ use crate::fit::Destinations;
 const UNMEASURED_TASK_BYTES: u64 = 128 << 20;
 /// A node keeps this part of its memory free beside the copy: a tenth.
 const SPARE_MEMORY_DIVISOR: u64 = 10;
-/// A database's files, with their indexes, are assumed to be this many times as large as its dump.
-const FILES_PER_DUMP: u64 = 3;
 
 /// Returns the sealed copy that waits for a measurement of the nodes.
 pub fn awaiting_measurement(view: &View) -> Option<Stored<'_, SealedCopy>> {

@@ -65,7 +65,9 @@ impl<'a> Work<'a> {
         let (view, production) = (self.view, &self.request.production);
         let mut copy = self.seal()?;
         let volumes = copy.restorations(view).map_err(failure)?;
-        let nodes = room::place(view, production, &mut copy, &volumes, free).map_err(failure)?;
+        let placed = room::place(view, production, &mut copy, &volumes, free);
+        self.lacks_room = placed.is_err();
+        let nodes = placed.map_err(failure)?;
 
         for network in copy.networks() {
             let refused = |refused| failure(format!("the copy's network was refused: {refused}"));

@@ -2,19 +2,15 @@
 //! during one reconciliation pass.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::data::backup::{BackupFailure, BackupHistory, Job, JobResult, TargetSlot, Trial};
+use skep_model::data::backup::{
+    BackupFailure, BackupHistory, DatabaseTest, DatabaseTests, Job, JobResult, TargetSlot, Trial,
+};
 use skep_model::resource::Resource;
 use skep_store::View;
 
 use crate::plan::Plan;
-
-/// Delays before the attempts that follow a failed backup. After the last, the next due time is awaited.
-const RETRIES: [Duration; 3] = [Duration::from_mins(1), Duration::from_mins(5), Duration::from_mins(30)];
-/// An upkeep may be what ends its daemon, so it is not repeated for ever.
-const MAX_UPKEEP_ATTEMPTS: u32 = 3;
 
 /// Working copies of one target's histories, by the volume's name.
 pub(in crate::volumes) struct Histories {
@@ -62,6 +58,27 @@ impl Histories {
                 }
                 (history.last_good, history.failure, history.needs_upkeep) = (Some(snapshot), None, true);
             }
+            (_, JobResult::Postponed(reason)) => self.note_interrupted_upkeep(name, reason, now),
+            (Job::DatabaseTest(test), JobResult::Opened) => {
+                let (history, trial) = (self.edit(name), Trial { at: now, snapshot: test.snapshot.clone() });
+                history.trial = Some(trial.clone());
+                history.database_tests = DatabaseTests {
+                    opened: Some(trial),
+                    has_opened_dump: test.is_dump,
+                    last_tested: test.snapshot.clone(),
+                    ..DatabaseTests::default()
+                };
+            }
+            (Job::DatabaseTest(test), JobResult::NotOpened(reason)) if test.is_partial => {
+                let reason = format!("the test has only one of its volumes, and {reason:.1000}");
+                self.note_unfinished_test(name, test, &reason, now);
+            }
+            (Job::DatabaseTest(test), JobResult::NotOpened(reason)) => {
+                let tests = &mut self.edit(name).database_tests;
+                let refusal = BackupFailure::after(tests.refusal.as_ref(), &format!("{reason:.1000}"), now);
+                (tests.refusal, tests.doubt) = (Some(BackupFailure { retry_at: None, ..refusal }), None);
+                tests.last_tested.clone_from(&test.snapshot);
+            }
             (Job::Upkeep { trial, .. }, _) => {
                 let history = self.edit(name);
                 history.upkeep_failure = None;
@@ -70,28 +87,38 @@ impl Histories {
                     history.trial = Some(Trial { at: now, snapshot: snapshot.clone() });
                 }
             }
-            (_, JobResult::Restored | JobResult::Tidied { .. }) => {}
+            (_, JobResult::Restored | JobResult::Tidied { .. } | JobResult::Opened | JobResult::NotOpened(_)) => {}
         }
     }
 
+    /// After its last retry, the next due time is awaited.
     pub(super) fn note_failed_backup(&mut self, name: &str, reason: &str, now: Timestamp) {
         let history = self.edit(name);
-        let earlier = history.failure.as_ref().map_or(0, |failure| failure.attempts);
-        let delay = RETRIES.get(earlier as usize).filter(|_| history.schedule.is_some());
-        let retry_at = delay.map(|delay| now.plus(*delay));
-        history.failure = Some(BackupFailure { retry_at, ..failure(reason, earlier, now) });
+        let mut failure = BackupFailure::after(history.failure.as_ref(), reason, now);
+        failure.retry_at.take_if(|_| history.schedule.is_none());
+        history.failure = Some(failure);
     }
 
     pub(super) fn note_failed_upkeep(&mut self, name: &str, reason: &str, now: Timestamp) {
-        let history = self.edit(name);
-        let earlier = history.upkeep_failure.as_ref().map_or(0, |failure| failure.attempts);
-        history.upkeep_failure = Some(failure(reason, earlier, now));
+        let failure = &mut self.edit(name).upkeep_failure;
+        *failure = Some(BackupFailure { retry_at: None, ..BackupFailure::after(failure.as_ref(), reason, now) });
     }
 
-    /// An upkeep whose host went away is repeated, since the next backup may be far off.
-    pub(super) fn note_interrupted_upkeep(&mut self, name: &str) {
+    /// An upkeep that has found out nothing is repeated, until the lock of a dead job has expired. Then it has failed,
+    /// because it may be what ends its daemon. It never hides an earlier failure.
+    pub(super) fn note_interrupted_upkeep(&mut self, name: &str, reason: &str, now: Timestamp) {
         let history = self.edit(name);
-        history.needs_upkeep |= history.upkeep_failure.as_ref().is_some_and(|it| it.attempts < MAX_UPKEEP_ATTEMPTS);
+        if history.upkeep_failure.as_ref().is_none_or(|earlier| earlier.retry_at.is_some()) {
+            let failure = BackupFailure::after(history.upkeep_failure.as_ref(), reason, now);
+            history.needs_upkeep |= failure.retry_at.is_some();
+            history.upkeep_failure = Some(failure);
+        }
+    }
+
+    pub(super) fn note_unfinished_test(&mut self, name: &str, test: &DatabaseTest, reason: &str, now: Timestamp) {
+        let tests = &mut self.edit(name).database_tests;
+        tests.doubt = Some(BackupFailure::doubt_after(tests.doubt.as_ref(), reason, now));
+        tests.last_tested.clone_from(&test.snapshot);
     }
 
     /// Plans the histories that have changed, and the removal of those that say nothing.
@@ -111,8 +138,4 @@ impl Histories {
             }
         }
     }
-}
-
-fn failure(reason: &str, earlier_attempts: u32, now: Timestamp) -> BackupFailure {
-    BackupFailure { at: now, reason: reason.to_owned(), attempts: earlier_attempts.saturating_add(1), retry_at: None }
 }

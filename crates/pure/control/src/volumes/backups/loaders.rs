@@ -1,5 +1,5 @@
-//! Runs a temporary database server, as a service, for each restore of a database dump (ADR 0043). The service loads
-//! the dump, and is removed when the host has finished the restore.
+//! Runs a temporary database server, as a service, for each restore of a database dump (ADR 0043) and for each test of
+//! a database's backup (ADR 0063). The service is removed when the host has finished its job.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,13 @@ use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
 
-fn service_name(part: &Part) -> Option<(String, String)> {
-    let Job::Restore { marker, load: Some(_), .. } = &part.job else { return None };
-    Some((Loader::service_name(&marker.key()), marker.key()))
+/// Returns the key of the part's loader, if it has one.
+fn key_of(run: &str, part: &Part) -> Option<String> {
+    match &part.job {
+        Job::Restore { marker, load: Some(_), .. } => Some(marker.key()),
+        Job::DatabaseTest(_) => Some(run.to_owned()),
+        _ => None,
+    }
 }
 
 /// Like a deploy it is planned last, because a new service gets its version from the log.
@@ -28,8 +32,12 @@ pub(crate) fn keep_loaders(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSourc
     let mut wanted = BTreeSet::new();
     for run in view.all::<BackupRun>() {
         for (name, part) in &run.status.parts {
-            let loader = run.spec.work.restorations().and_then(|all| all.get(name)?.loader.as_ref());
-            let Some(((name, key), loader)) = service_name(part).zip(loader) else { continue };
+            let loader = match &part.job {
+                Job::DatabaseTest(test) => Some(&test.loader),
+                _ => run.spec.work.restorations().and_then(|all| all.get(name)?.loader.as_deref()),
+            };
+            let Some((key, loader)) = key_of(run.name, part).zip(loader) else { continue };
+            let name = Loader::service_name(&key);
             wanted.insert(name.clone());
             if view.service_named(&name).is_some() || part.has_begun {
                 continue;
@@ -53,13 +61,13 @@ pub(crate) fn keep_loaders(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSourc
 }
 
 /// The reason why a part's loader will not start. Its host reports all later failures.
-pub(super) fn failure(view: &View, part: &Part) -> Option<String> {
-    let (name, _) = service_name(part)?;
+pub(super) fn failure(view: &View, run: &str, part: &Part) -> Option<String> {
+    let name = Loader::service_name(&key_of(run, part)?);
     let Some(service) = view.service_named(&name) else {
         return part
             .has_begun
-            .then(|| format!("the service {name}, which loads the dump, was removed or lacks a secret"));
+            .then(|| format!("the service {name}, which opens the backup, was removed or lacks a secret"));
     };
     let task = view.tasks_of_service(&service.id).find(|task| task.status.state == TaskState::Rejected)?;
-    Some(format!("the database that loads the dump cannot start: {}", task.status.error))
+    Some(format!("the database that opens the backup cannot start: {}", task.status.error))
 }

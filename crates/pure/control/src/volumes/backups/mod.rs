@@ -6,13 +6,15 @@
 //!   a user's command ----/
 //! ```
 //!
-//! The module `schedule` or a user's command creates a run, which waits at first. The module `save`, `restore` or
-//! `upkeep` begins the run, and splits it into *parts*. A part is the job that one node does for one volume. `progress`
-//! follows the nodes' reports until the run has ended. `histories` records the results for each volume.
+//! The module `schedule` or a user's command creates a run, which waits at first. The module `save`, `restore`,
+//! `database_tests` or `upkeep` begins the run, and splits it into *parts*. A part is the job that one node does for
+//! one volume. `progress` follows the nodes' reports until the run has ended. `histories` records the results for each
+//! volume.
 //!
 //! A volume is in only one run at a time, and runs begin in the order in which they were created. The sibling module
 //! `job_orders` tells each host its parts of a run.
 
+mod database_tests;
 mod follow;
 mod histories;
 mod loaders;
@@ -67,6 +69,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records, ids: 
         }
         follow::note_replaced_data(&mut scene);
         recovery::advance(&mut scene, &mut runs);
+        database_tests::add_due(&mut scene, &mut runs);
         // Upkeep comes first, so that backups which follow each other without a break leave room for it.
         upkeep::add_due(&mut scene, &mut runs);
         schedule::add_due(&mut scene, &mut runs);
@@ -114,10 +117,10 @@ fn cancel_overtaken(view: &View, runs: &mut [Run]) {
     }
 }
 
-/// Whether a run of the other target has one of these volumes, or has waited longer for it. An upkeep has only its
+/// Whether a run of the other target has one of these volumes, or has waited longer for it. A chore has only its
 /// own target's repository.
 fn yields_to(run: &Run, needed: &BTreeSet<String>, other: &Run) -> bool {
-    let touches_data = |run: &Run| !matches!(run.spec.work, Work::Upkeep(_));
+    let touches_data = |run: &Run| !run.spec.work.is_chore();
     let is_ahead = other.status.stage == Stage::Waiting && other.created_at < run.created_at;
     let awaited = other.spec.work.volumes().into_iter().filter(|_| is_ahead);
     let mut names = other.status.parts.keys().map(String::as_str).chain(awaited);
@@ -128,8 +131,10 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
     let parts = || runs.iter().flat_map(|run| &run.status.parts);
     let mut is_saving_state = parts().any(|(_, part)| matches!(part.job, Job::SaveState { .. }));
     let view = scene.view;
-    let names =
-        parts().flat_map(|(name, part)| [name.as_str(), restore::lock_of(view, name, part.job.repository(name))]);
+    let names = parts().flat_map(|(name, part)| match part.job {
+        Job::DatabaseTest(_) => [database_tests::TURN; 2],
+        _ => [name.as_str(), restore::lock_of(view, name, part.job.repository(name))],
+    });
     let mut taken: BTreeSet<String> = names.map(str::to_owned).collect();
     for run in runs.iter_mut().filter(|run| run.status.stage == Stage::Waiting) {
         // A deploy waits for no volume of another stack.
@@ -154,7 +159,8 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
         }
         if !run.status.stage.has_ended() {
             is_saving_state |= run.status.parts.values().any(|part| matches!(part.job, Job::SaveState { .. }));
-            taken.extend(needed.into_iter().chain(run.status.parts.keys().cloned()));
+            let added = run.status.parts.keys().filter(|_| !run.spec.work.is_chore());
+            taken.extend(needed.into_iter().chain(added.cloned()));
         }
     }
 }
@@ -172,6 +178,7 @@ fn needed_by(scene: &Scene<'_>, work: &Work, outdated: Option<&BTreeSet<String>>
             .flat_map(|(name, source)| [name, restore::lock_of(scene.view, name, &source.from)])
             .map(str::to_owned)
             .collect(),
+        Work::DatabaseTest(_) => [database_tests::TURN.to_owned()].into(),
         Work::Upkeep(_) | Work::RestorePath { .. } | Work::RestoreImages(_) => {
             work.volumes().into_iter().map(str::to_owned).collect()
         }
@@ -199,6 +206,7 @@ fn begin(scene: &mut Scene<'_>, run: &mut Run, needed: &BTreeSet<String>, is_sav
             }
         }
         Work::Upkeep(name) => upkeep::begin(scene, run, &name),
+        Work::DatabaseTest(name) => database_tests::begin(scene, run, &name),
         Work::RestorePath { volume, snapshot, path } => {
             let part = save::home_of(scene, &volume).map(|(node, marker, folder)| Part {
                 node,

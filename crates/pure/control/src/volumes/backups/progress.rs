@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::data::backup::{Job, JobResult, JobState, Part, Stage, Work};
+use skep_model::nodes::disk::is_nearly_full;
 use skep_model::nodes::node::NodeState;
 use skep_store::View;
 
@@ -29,9 +30,12 @@ pub(super) fn advance(scene: &mut Scene<'_>, run: &mut Run) {
         } else if restore::is_doomed(scene, &name, &part) {
             fail(scene, run, &name, "the restored copy was deleted");
         } else if !is_restored && let Some(reason) = failure(scene, run, &name, &part, state) {
-            fail(scene, run, &name, &reason);
             if matches!(part.job, Job::Upkeep { .. }) && !matches!(state, Some(JobState::Failed(_))) {
-                scene.histories.note_interrupted_upkeep(&name);
+                scene.histories.note_interrupted_upkeep(&name, &reason, scene.plan.now());
+                run.status.parts.remove(&name);
+                run.status.failures.insert(name, reason);
+            } else {
+                fail(scene, run, &name, &reason);
             }
         } else if let Some(part) = run.status.parts.get_mut(&name) {
             part.has_begun |= is_restored || state.is_some();
@@ -59,10 +63,13 @@ fn failure(scene: &mut Scene<'_>, run: &Run, name: &str, part: &Part, state: Opt
     if let Some(JobState::Failed(reason)) = state {
         return Some(format!("{host}: {reason:.1000}"));
     }
-    if let Some(reason) = super::loaders::failure(scene.view, part) {
+    if let Some(reason) = super::loaders::failure(scene.view, &run.name, part) {
         return Some(reason);
     }
     let Some(node) = scene.view.node(&part.node) else { return Some(format!("the node {host} was removed")) };
+    if matches!(part.job, Job::DatabaseTest(_)) && is_nearly_full(node) {
+        return Some(format!("the disk of {host} is nearly full"));
+    }
     if let Job::Save { marker, .. } = &part.job {
         let home = scene.records.get(name).and_then(|volume| volume.home());
         if home.is_none_or(|home| home != (&part.node, marker.clone())) {
@@ -130,7 +137,11 @@ pub(super) fn fail(scene: &mut Scene<'_>, run: &mut Run, name: &str, reason: &st
     let (part, now) = (run.status.parts.remove(name), scene.plan.now());
     match (&run.spec.work, part) {
         (Work::Restore { .. }, Some(part)) => restore::discard(scene, name, &part),
-        (Work::Restore { .. }, None) | (Work::RestorePath { .. } | Work::RestoreImages(_), _) => {}
+        (Work::DatabaseTest(_), Some(Part { job: Job::DatabaseTest(test), .. })) => {
+            scene.histories.note_unfinished_test(name, &test, reason, now);
+        }
+        (Work::Restore { .. }, None)
+        | (Work::RestorePath { .. } | Work::RestoreImages(_) | Work::DatabaseTest(_), _) => {}
         (Work::Backup(_) | Work::Upkeep(_), _) if run.spec.is_cancelled => {}
         (Work::Backup(_), _) => scene.histories.note_failed_backup(name, reason, now),
         (Work::Upkeep(_), _) => scene.histories.note_failed_upkeep(name, reason, now),

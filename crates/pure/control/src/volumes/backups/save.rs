@@ -123,6 +123,7 @@ fn volume_part(
         companions: paused_group_members(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
         is_extra: is_new_format && (run.spec.is_extra || !is_named),
         folder,
+        excluded: scene.protection(name).map(|policy| policy.excluded).unwrap_or_default(),
         ..details(scene, name)
     };
     let is_compared = is_new_format && run.gives_up(scene, name) != Some(GivenUp::EarlierSize);

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use skep_model::Timestamp;
 use skep_model::admin::access::LastRevocation;
 use skep_model::data::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, Method, ReleaseBackup, SWARM_STATE, Work};
 use skep_model::deploys::stack::{DataStep, Revision, Stack};
@@ -117,6 +118,34 @@ fn is_settled(scene: &mut Scene<'_>, name: &str) -> bool {
     ready_since.is_some_and(|since| scene.plan.has_come(scene.plan.at_the_latest(since).plus(SERVER_START)))
 }
 
+/// A volume's first backup waits for no due time, only until its writers have set their files up. The same delay lets
+/// the owner leave out a volume that the target's plan has listed.
+fn is_first_due(scene: &mut Scene<'_>, name: &str, history: &BackupHistory) -> bool {
+    let view = scene.view;
+    let since = history.scheduled_since.max(history.target_since);
+    let is_own_target = scene.target.is_some_and(|target| target.was_empty)
+        || scene.histories.get(SWARM_STATE).is_some_and(|state| state.last_good.is_some());
+    if !is_own_target || history.last_good.is_some() || history.failure.is_some() || history.covered_until > since {
+        return false;
+    }
+    let Some(volume) = scene.records.get(name).filter(|it| it.is_at_hand(view) && !it.is_getting_other_data()) else {
+        return false;
+    };
+    let stack = stack_of(scene.uses, volume).and_then(|stack| view.get::<Stack>(&stack));
+    let writers = scene.uses.mounts(name).filter(|(_, mount)| mount.is_written).map(|(service, _)| service);
+    let tasks =
+        Vec::from_iter(writers.flat_map(|service| view.tasks_of_service(&service.id)).filter(|it| it.is_live()));
+    let started_at = tasks.iter().map(|task| task.meta.created_at).fold(since, Timestamp::max);
+    // The timer comes first, because the end of a deploy or of a start may wake nobody.
+    let has_waited = scene.plan.has_come(started_at.plus(SERVER_START));
+    let is_starting =
+        stack.is_some_and(|stack| stack.spec.is_busy(stack.status)) || tasks.iter().any(|task| !task.is_ready());
+    if has_waited && is_starting {
+        scene.plan.wake(scene.plan.now().plus(SERVER_START));
+    }
+    has_waited && !is_starting
+}
+
 fn circle(scene: &Scene<'_>, name: &str) -> Circle {
     let Some(volume) = scene.records.get(name) else { return Circle::SwarmState };
     match stack_of(scene.uses, volume) {
@@ -131,6 +160,9 @@ fn circle(scene: &Scene<'_>, name: &str) -> Circle {
 fn is_due(scene: &mut Scene<'_>, name: &str, history: &BackupHistory) -> bool {
     if history.lacks_present_data() {
         return is_settled(scene, name);
+    }
+    if is_first_due(scene, name, history) {
+        return true;
     }
     let is_at_hand = name == SWARM_STATE || scene.records.get(name).is_some_and(|volume| volume.is_at_hand(scene.view));
     let retry_at = history.failure.as_ref().and_then(|failure| failure.retry_at).filter(|_| is_at_hand);

@@ -1,28 +1,30 @@
 //! Maintains a backup repository after each successful backup: runs a test restore when one is due, and removes old
 //! snapshots by the retention policy.
 
-use std::time::Duration;
-
 use skep_model::NodeId;
 use skep_model::data::backup::{BackupRun, Job, Part, ReleaseBackup, Retention, SWARM_STATE, Snapshot, Work};
 use skep_store::View;
 
-use super::progress;
 use super::run::{Run, Scene};
+use super::{database_tests, progress};
 use crate::volumes::policies;
-
-/// Time between test restores.
-const TEST_RESTORE_PERIOD: Duration = Duration::from_hours(7 * 24);
 
 pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
     let unfinished = || runs.iter().filter(|run| !run.status.stage.has_ended());
     let is_in_a_run = |name: &str| {
         unfinished().any(|run| run.status.results.contains_key(name) || run.spec.work == Work::Upkeep(name.to_owned()))
     };
-    let needy = scene.histories.iter().filter(|(_, history)| history.needs_upkeep).map(|(name, _)| name);
-    let due = needy.filter(|name| scene.may_write() && !is_in_a_run(name) && node_for(scene, name).is_some());
-    for name in Vec::from_iter(due.cloned()) {
-        runs.push(Run::new(scene, Work::Upkeep(name)));
+    let needy = scene.histories.iter().filter(|(name, history)| history.needs_upkeep && !is_in_a_run(name));
+    // A database's test is a test restore, too, so its result is awaited.
+    let ready = needy.filter(|(name, _)| !database_tests::is_under_way(runs, name) && node_for(scene, name).is_some());
+    let due =
+        Vec::from_iter(ready.filter(|_| scene.may_write()).map(|(name, history)| {
+            (name.clone(), history.upkeep_failure.as_ref().and_then(|failure| failure.retry_at))
+        }));
+    for (name, retry_at) in due {
+        if retry_at.is_none_or(|at| scene.plan.has_come(at)) {
+            runs.push(Run::new(scene, Work::Upkeep(name)));
+        }
     }
 }
 
@@ -50,11 +52,12 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
         run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
         return;
     };
-    let recent_trial =
-        history.trial.as_ref().filter(|trial| (trial.at..trial.at.plus(TEST_RESTORE_PERIOD)).contains(&now));
+    let recent_trial = history.trial.as_ref().filter(|trial| trial.is_recent(now));
     let proven = recent_trial.filter(|_| history.upkeep_failure.is_none()).map(|trial| trial.snapshot.clone());
     let trial = proven.is_none().then(|| last_good.id.clone());
-    let keep = proven.into_iter().chain([last_good.id.clone()]).chain(awaited(scene.view, name)).collect();
+    let opened = history.database_tests.opened.as_ref().map(|opened| opened.snapshot.clone());
+    let keep =
+        proven.into_iter().chain(opened).chain([last_good.id.clone()]).chain(awaited(scene.view, name)).collect();
     let job = Job::Upkeep { trial, retention, keep, owner: last_good.details.owner(), gives_up_broken };
     run.status.parts.insert(name.to_owned(), Part { node, job, has_begun: false });
 }

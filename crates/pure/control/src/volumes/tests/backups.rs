@@ -52,9 +52,13 @@ fn hourly_on(node: &'static str) -> impl FnOnce(&mut ServiceSpec) {
 }
 
 impl World {
+    pub(super) fn use_newest_format(&mut self) {
+        self.try_apply(Batch::new(self.now, vec![Change::Migrate]).needing(Format::NEWEST)).unwrap();
+    }
+
     fn set_target(&mut self, folder: &str, schedule: Option<&str>) {
         let (target, schedule) = (Target::Folder(folder.to_owned()), schedule.map(|text| text.parse().unwrap()));
-        let target = BackupTarget { target, key: key(), schedule, retention: Retention::USUAL };
+        let target = BackupTarget { target, key: key(), schedule, retention: Retention::USUAL, was_empty: false };
         self.now = self.now.plus(SECOND);
         self.apply(self.view().delete::<BackupTarget>(ONLY).into_iter().collect());
         self.apply(vec![self.view().put(Resource::new(ONLY, target))]);
@@ -75,7 +79,7 @@ impl World {
         self.view().get::<BackupRun>(name).unwrap().status.clone()
     }
 
-    fn history(&self, name: &str) -> BackupHistory {
+    pub(super) fn history(&self, name: &str) -> BackupHistory {
         self.view().get::<BackupHistory>(name).unwrap().spec.clone()
     }
 
@@ -105,13 +109,13 @@ impl World {
     }
 
     /// Lets the backup of these volumes and of the state succeed, and returns the upkeep of the first.
-    fn save_all(&mut self, volumes: &[&str]) -> Job {
+    pub(super) fn save_all(&mut self, volumes: &[&str]) -> Job {
         volumes.iter().chain([&SWARM_STATE]).for_each(|volume| self.save(volume));
         self.tidy(SWARM_STATE);
         self.job(volumes[0]).unwrap().1
     }
 
-    fn tidy(&mut self, volume: &str) {
+    pub(super) fn tidy(&mut self, volume: &str) {
         self.report_job(volume, JobState::Done(JobResult::Tidied { kept: 1, removed: 0, is_append_only: false }));
     }
 
@@ -271,16 +275,39 @@ fn a_restore_is_tried_after_the_first_backup_after_a_failed_test_and_after_a_wee
 }
 
 #[test]
-fn an_upkeep_that_a_reboot_ends_is_tried_three_times() {
+fn an_interrupted_upkeep_is_repeated_until_a_dead_jobs_lock_has_expired_and_only_then_fails() {
     let mut world = swarm_with_target(2);
-    world.database("db", "data", hourly_on("n1"));
+    world.use_newest_format();
+    world.database("db", "data", |_| {});
     world.back_up("run", "data");
     world.save_all(&["data"]);
-    for is_repeated in [true, true, false] {
-        world.report_job("data", JobState::Working(Default::default()));
-        world.disk("n1").report.jobs.clear();
+    world.report_job("data", JobState::Working(Default::default()));
+    world.disk("n1").report.jobs.clear();
+    world.settle();
+    for minutes in [1, 5, 30] {
+        assert_eq!(world.job("data"), None);
+        assert!(world.history("data").upkeep_failure.unwrap().retry_at.is_some());
+        world.pass(minutes * MINUTE);
+        world.report_job("data", JobState::Done(JobResult::Postponed("it is locked".into())));
+    }
+    assert_eq!(world.history("data").upkeep_failure.unwrap().retry_at, None);
+    world.pass(HOUR);
+    assert_eq!(world.job("data"), None);
+}
+
+#[test]
+fn a_first_backup_waits_for_no_due_time_unless_the_target_has_the_backups_of_another_swarm() {
+    for was_empty in [true, false] {
+        let mut world = swarm_with_target(2);
+        world.use_newest_format();
+        world.database("db", "data", |_| {});
+        let stored = world.view().get::<BackupTarget>(ONLY).unwrap().spec.clone();
+        let target = BackupTarget { schedule: Some("@yearly".parse().unwrap()), was_empty, ..stored };
+        world.apply(vec![world.view().put(Resource::new(ONLY, target))]);
         world.settle();
-        assert_eq!(matches!(world.job("data"), Some((_, Job::Upkeep { .. }))), is_repeated);
+        assert_eq!(world.job("data"), None, "the owner has time to leave it out");
+        world.pass(MINUTE / 2);
+        assert_eq!(world.job("data").is_some(), was_empty);
     }
 }
 

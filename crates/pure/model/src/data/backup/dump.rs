@@ -7,6 +7,8 @@ use std::ops::Range;
 
 use crate::size::format_bytes;
 
+/// A database's files, with their indexes, are assumed to be this many times as large as its dump.
+pub const FILES_PER_DUMP: u64 = 3;
 /// Length and first bytes of gzip's output for no input.
 const EMPTY_GZIP_BYTES: u64 = 20;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

@@ -8,8 +8,14 @@ use super::Snapshot;
 use crate::Timestamp;
 use crate::schedule::Schedule;
 
+/// Time between two test restores of a volume, and between two tests of a database.
+pub const TEST_PERIOD: Duration = Duration::from_hours(7 * 24);
 /// Time after its due time at which a backup is late, unless the next is due sooner.
 const GRACE: Duration = Duration::from_hours(6);
+/// Delays before the attempts that follow a failure.
+const RETRIES: [Duration; 3] = [Duration::from_mins(1), Duration::from_mins(5), Duration::from_mins(30)];
+/// Delay before each further attempt at a test that has come to no result.
+const LATER_RETRIES: Duration = Duration::from_hours(24);
 
 /// The resource is named by [`super::TargetSlot::history_name`]. Only the leader writes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +34,8 @@ pub struct BackupHistory {
     pub failure: Option<BackupFailure>,
     /// The last test restore that succeeded.
     pub trial: Option<Trial>,
-    /// The last test restore or removal of old snapshots, if it failed.
+    /// The last test restore or removal of old snapshots, if it failed. With a time for a retry, it was only
+    /// interrupted.
     pub upkeep_failure: Option<BackupFailure>,
     /// True if a backup has succeeded since the last upkeep began.
     pub needs_upkeep: bool,
@@ -44,6 +51,8 @@ pub struct BackupHistory {
     /// True if a user lets the next upkeep remove the snapshots whose data the target has lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub gives_up_broken: bool,
+    #[serde(default, skip_serializing_if = "DatabaseTests::is_empty")]
+    pub database_tests: DatabaseTests,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +70,69 @@ pub struct Trial {
     pub at: Timestamp,
     /// Id of the snapshot. Retention keeps it.
     pub snapshot: String,
+}
+
+/// The results of the tests in which a volume's database has to open its backup (ADR 0063).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DatabaseTests {
+    /// The last test that the server has passed. Retention keeps its snapshot.
+    pub opened: Option<Trial>,
+    /// True if that snapshot is a dump.
+    pub has_opened_dump: bool,
+    /// The server's own complaint, unless it has passed a test since.
+    pub refusal: Option<BackupFailure>,
+    /// The reason why the last test has come to no result.
+    pub doubt: Option<BackupFailure>,
+    /// Id of the snapshot of the last test.
+    pub last_tested: String,
+}
+
+impl DatabaseTests {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the passed test that speaks for this snapshot. Files that open say nothing about a dump.
+    pub fn proof_of(&self, snapshot: &Snapshot) -> Option<&Trial> {
+        self.opened.as_ref().filter(|_| self.has_opened_dump == snapshot.is_dump())
+    }
+
+    /// Returns the time at which the last good snapshot is to be tested. `is_fresh` says that it has just been made.
+    pub fn due_at(&self, last_good: &Snapshot, is_fresh: bool, now: Timestamp) -> Option<Timestamp> {
+        if self.last_tested == last_good.id {
+            return self.doubt.as_ref()?.retry_at;
+        }
+        let Some(proof) = self.proof_of(last_good) else { return Some(now) };
+        let is_open = self.refusal.is_some() || self.doubt.is_some();
+        (is_open || (is_fresh && !proof.is_recent(now))).then_some(now)
+    }
+}
+
+impl BackupFailure {
+    /// The failure that follows `earlier`. The first few have a time for a retry.
+    pub fn after(earlier: Option<&Self>, reason: &str, now: Timestamp) -> Self {
+        let earlier = earlier.map_or(0, |failure| failure.attempts);
+        let retry_at = RETRIES.get(earlier as usize).map(|delay| now.plus(*delay));
+        Self { at: now, reason: reason.to_owned(), attempts: earlier.saturating_add(1), retry_at }
+    }
+
+    /// The same for a test that has come to no result. It is repeated until it has one.
+    pub fn doubt_after(earlier: Option<&Self>, reason: &str, now: Timestamp) -> Self {
+        let failure = Self::after(earlier, reason, now);
+        Self { retry_at: failure.retry_at.or(Some(now.plus(LATER_RETRIES))), ..failure }
+    }
+
+    /// Whether the quick retries are used up.
+    pub fn is_lasting(&self) -> bool {
+        self.attempts as usize > RETRIES.len()
+    }
+}
+
+impl Trial {
+    pub fn is_recent(&self, now: Timestamp) -> bool {
+        (self.at..self.at.plus(TEST_PERIOD)).contains(&now)
+    }
 }
 
 impl BackupHistory {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Retention;
+use super::{Retention, exclusions};
 use crate::data::volume::database::{self, Database};
 use crate::data::volume::mounts::{FOLDERS_LABEL, HomedMount, has_mount_with_home, written_with_home};
 use crate::data::volume::replication::labels::COPIES_LABEL;
@@ -67,6 +67,8 @@ pub struct Policy {
     pub is_standby_off: bool,
     /// Greatest age of a standby that is promoted without a user.
     pub promote_within: Option<Duration>,
+    /// The paths from the volume's root that are left out.
+    pub excluded: BTreeSet<String>,
 }
 
 /// The way in which a backup is made consistent.
@@ -110,6 +112,10 @@ impl Policy {
         let inherits_hook = has_hook || mount.labels.contains_key(HOOK_LABEL);
         let layers = Layers { volume: &mount.labels, service: &spec.labels, inherits_hook };
         let mut policy = Self::read(&layers)?;
+        policy.excluded = exclusions::of_mount(spec, mount);
+        if policy.excluded.remove("") {
+            (policy.is_off, policy.schedule) = (true, None);
+        }
         let container = &spec.task.container;
         if layers.get(CONSISTENCY_LABEL) == Some(DUMP)
             && let Some(database) = Database::of(container)
@@ -139,6 +145,7 @@ impl Policy {
                 _ => labels.duration(STANDBY_LABEL, Duration::from_hours(24), "1s to 24h, such as 1m, or off")?,
             },
             promote_within: labels.duration(PROMOTE_LABEL, Duration::from_hours(168), "1s to 168h, such as 5m")?,
+            excluded: BTreeSet::new(),
         })
     }
 
@@ -158,6 +165,7 @@ impl Policy {
 
 /// Checks the labels of a service and of its volumes.
 pub fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
+    exclusions::check(spec)?;
     let none = Labels::new();
     let of_volumes = spec.task.mounts().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
     for volume in of_volumes.chain([&none]) {

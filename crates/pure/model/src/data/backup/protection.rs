@@ -6,6 +6,7 @@
 //! The backup method, such as freezing the containers or dumping a database, is not stored. The method depends on the
 //! program that currently uses the volume.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,9 @@ pub struct Protection {
     pub promote_within: Option<Duration>,
     /// The path of the host that the volume stands for. Unlike a label, no user can set it.
     pub folder: Option<String>,
+    /// The paths from the volume's root that its last writer has left out.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub excluded: BTreeSet<String>,
 }
 
 /// How long a volume is left out of backups.
@@ -40,7 +44,7 @@ pub enum Off {
 }
 
 impl Protection {
-    /// Takes over what the labels of the volume's writers say. A label that is missing ends nothing.
+    /// Takes over what the labels of the volume's writers say. A label that is missing ends no protection.
     pub fn follow(&mut self, labels: &Policy) {
         self.off.take_if(|off| *off == Off::UntilUsed);
         if labels.is_off || labels.schedule.is_some() {
@@ -48,6 +52,7 @@ impl Protection {
             self.off = labels.is_off.then_some(Off::UntilUsed);
         }
         self.retention = labels.retention.or(self.retention);
+        self.excluded.clone_from(&labels.excluded);
         if labels.is_standby_off || labels.standby.is_some() {
             self.standby = labels.standby;
             self.promote_within = labels.promote_within;
@@ -65,6 +70,7 @@ impl Protection {
         match (period(self), period(later), retention(self).zip(retention(later))) {
             (Some(_), None, _) => Some("gets no more backups"),
             (Some(before), Some(after), _) if after > before => Some("gets fewer backups"),
+            (Some(_), ..) if !later.excluded.is_subset(&self.excluded) => Some("gets fewer of its files backed up"),
             (.., Some((before, after))) if before.or_more(after) != after => Some("keeps fewer snapshots"),
             _ => (self.standby.is_some() && later.standby.is_none()).then_some("loses its standby"),
         }

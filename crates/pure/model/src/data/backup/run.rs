@@ -13,8 +13,9 @@ use crate::{Labels, NodeId, ServiceId, Timestamp};
 /// Limit of volumes in one run. Each has a process on its host while the run lasts.
 pub const MAX_VOLUMES_PER_RUN: usize = 100;
 
-/// Label of a [`Loader`]'s service. Its value is the key of the copy that it fills.
+/// Label of a [`Loader`]'s service. Its value is the key of the copy that it fills, or the name of its test's run.
 pub const LOADER_LABEL: &str = "skep.backup.loader";
+const LOADER_PREFIX: &str = "skep-load-";
 
 /// Spec of a resource with a random name. Users and the leader make it; the leader removes it after its end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +48,8 @@ pub enum Work {
     },
     /// Tries a restore if that is due, and removes old snapshots.
     Upkeep(String),
+    /// Has a temporary server open the last backup of this volume.
+    DatabaseTest(String),
     /// Puts one file or folder of a snapshot back into the volume, while its tasks run.
     RestorePath { volume: String, snapshot: String, path: String },
     /// Loads images on a manager, from which the other nodes get them.
@@ -70,7 +73,7 @@ pub struct Restoration {
 }
 
 /// A copy of a database's service that no client can reach. It starts on an empty volume and loads a dump, and its
-/// files are then the restored copy.
+/// files are then the restored copy. A [`DatabaseTest`] has one, too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loader {
     pub task: TaskSpec,
@@ -87,10 +90,29 @@ pub struct Load {
     pub command: String,
 }
 
+/// The job in which a temporary server without a network opens a database's backup (ADR 0063). It starts on the
+/// restored files, or loads the dump.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseTest {
+    pub snapshot: String,
+    pub is_dump: bool,
+    /// For files, its command starts the server, and prints why that cannot read its data.
+    pub loader: Loader,
+    /// True if the database has further volumes, which the server lacks. Its failure to start then proves nothing.
+    pub is_partial: bool,
+    /// The room that the host must have, by an estimate.
+    pub disk_bytes: u64,
+    pub memory_bytes: u64,
+}
+
 impl Loader {
-    /// `key` is that of the copy that it fills.
+    /// `key` is the value of its [`LOADER_LABEL`].
     pub fn service_name(key: &str) -> String {
-        format!("skep-load-{key}")
+        format!("{LOADER_PREFIX}{key}")
+    }
+
+    pub fn is_service_name(name: &str) -> bool {
+        name.starts_with(LOADER_PREFIX)
     }
 }
 
@@ -185,6 +207,7 @@ pub enum Job {
         path: String,
     },
     RestoreImages(Vec<SavedImage>),
+    DatabaseTest(Box<DatabaseTest>),
     /// Restores the snapshot `trial` for a test. If that succeeds, removes the snapshots of `owner` that neither
     /// the retention nor `keep` names.
     Upkeep {
@@ -216,6 +239,11 @@ impl Work {
         matches!(self, Self::Restore { .. } | Self::RestorePath { .. } | Self::RestoreImages(_))
     }
 
+    /// Whether it needs only the repository, and leaves the volume alone.
+    pub fn is_chore(&self) -> bool {
+        matches!(self, Self::Upkeep(_) | Self::DatabaseTest(_))
+    }
+
     /// The volumes whose data it replaces.
     pub fn restorations(&self) -> Option<&BTreeMap<String, Restoration>> {
         if let Self::Restore { volumes, .. } = self { Some(volumes) } else { None }
@@ -226,7 +254,9 @@ impl Work {
         match self {
             Self::Backup(names) => names.iter().map(String::as_str).collect(),
             Self::Restore { volumes, .. } => volumes.keys().map(String::as_str).collect(),
-            Self::Upkeep(name) | Self::RestorePath { volume: name, .. } => BTreeSet::from([name.as_str()]),
+            Self::Upkeep(name) | Self::DatabaseTest(name) | Self::RestorePath { volume: name, .. } => {
+                BTreeSet::from([name.as_str()])
+            }
             Self::RestoreImages(_) => BTreeSet::from([IMAGES]),
         }
     }

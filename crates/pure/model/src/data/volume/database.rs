@@ -10,7 +10,7 @@ mod servers;
 mod steps;
 mod versions;
 
-pub use self::commands::Database;
+pub use self::commands::{Database, START_FILE};
 pub use self::images::{facts_of_image, mark_server};
 use self::servers::{SERVERS, Server};
 pub use self::steps::{Series, UnsupportedStep};

@@ -32,6 +32,9 @@ pub struct HostVolumes {
     /// Folders to which containers of `docker compose up` could write here, the newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub compose_folders: Vec<ComposeFolder>,
+    /// False for a host of release 0.4.0, which does not know [`crate::data::backup::DatabaseTest`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tests_databases: bool,
     /// Files that release 0.2.0 renamed in a volume, by the volume's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replaced: BTreeMap<String, ReplacedFiles>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, Revision};
+use crate::data::backup::BackupFailure;
 use crate::error::{Invalid, invalid};
 use crate::schedule::Schedule;
 use crate::{Labels, NodeId, TaskId, Timestamp};
@@ -162,6 +163,9 @@ pub struct CheckHistory {
     pub last_good: Option<PassedCheck>,
     /// The reason, if the last check has failed.
     pub failure: Option<String>,
+    /// The reason, if the last check has come to no result. It is repeated then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<BackupFailure>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

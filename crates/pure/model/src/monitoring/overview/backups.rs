@@ -54,6 +54,8 @@ pub struct BackupRow {
     pub tried_at: String,
     /// The last test restore or removal of old snapshots, if it failed.
     pub upkeep_failure: Option<FailedBackup>,
+    /// The database's complaint about the backup that it was last given in a test.
+    pub database_failure: Option<FailedBackup>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -189,7 +191,7 @@ pub struct DataRow {
     pub stack: String,
     /// Hostnames of the nodes that have it.
     pub node: String,
-    /// `unprotected`, `failing`, `pending` before its first scheduled backup, `off` or `protected`.
+    /// `unprotected`, `failing`, `pending` before its first backup or the result of a test, `off` or `protected`.
     pub protection: ProtectionLevel,
     pub schedule: String,
     /// Time of the data in its last good backup.
@@ -198,6 +200,8 @@ pub struct DataRow {
     pub second_backup: String,
     /// Time of its last test restore.
     pub tried_at: String,
+    /// What that test has proved: `restored`, `database started`, `dump loaded` or `stack started`.
+    pub proved: String,
     /// The loss if all hosts were lost now, such as `everything` or `the last 3 hours`.
     pub would_lose: String,
     /// The reason, and what to do.

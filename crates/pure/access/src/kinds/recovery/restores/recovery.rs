@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::data::backup::{Lineage, Restoration, Snapshot, dependable};
+use skep_model::data::backup::{Lineage, Restoration, SWARM_STATE, Snapshot, dependable};
 use skep_model::data::volume::Volume;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
 use skep_model::deploys::stack::{DataStep, Stack};
@@ -76,6 +76,39 @@ impl StateChoice {
     }
 }
 
+/// How the backups in a lost swarm's other target compare with those in the target that the user has named.
+#[derive(Debug, PartialEq, Eq)]
+pub enum OtherTarget {
+    /// It has a newer state, and no volume is older there.
+    IsAhead,
+    /// It has newer backups of these volumes, which may be none.
+    HasNewer(Vec<String>),
+}
+
+impl OtherTarget {
+    /// Returns the volumes of a lost swarm that count in the comparison.
+    pub fn wanted_volumes(lost: &View) -> Vec<&str> {
+        let is_off = crate::volume_use::left_out_of_backups(lost);
+        let homed = lost.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
+        homed.map(|volume| volume.name).filter(|name| !is_off.contains(*name)).collect()
+    }
+
+    /// `state` is the chosen state in the named target. Swarms that have replaced its own count, too.
+    pub fn compare(state: &Snapshot, volumes: &[&str], named: &[Listing], other: &[Listing], now: Timestamp) -> Self {
+        let swarm = &state.details.swarm;
+        let newest = |listings: &[Listing], name: &str| {
+            let snapshots = listings.iter().filter(|it| it.name == name).flat_map(|it| dependable(&it.snapshots, now));
+            let own = snapshots.filter(|it| it.details.swarm == *swarm || it.details.ancestors.contains(swarm));
+            own.map(|snapshot| snapshot.moment).max()
+        };
+        let is_newer = |name: &str| newest(other, name) > newest(named, name);
+        if is_newer(SWARM_STATE) && volumes.iter().all(|name| newest(other, name) >= newest(named, name)) {
+            return Self::IsAhead;
+        }
+        Self::HasNewer(volumes.iter().copied().filter(|name| is_newer(name)).map(str::to_owned).collect())
+    }
+}
+
 /// The snapshots of a lost swarm's volumes. Each gets its newest, as `skep backup status` has said.
 #[derive(Default)]
 pub struct RecoveryChoice {
@@ -111,7 +144,13 @@ impl RecoveryChoice {
             let is_saved =
                 listings.iter().any(|it| it.name == name && (it.problem.is_some() || !it.snapshots.is_empty()));
             let is_folder = view.get::<Volume>(name).is_some_and(|it| it.spec.labels.contains_key(FOLDER_LABEL));
-            if is_off.contains(name) && !is_saved && !is_folder {
+            if is_off.contains(name) && !is_saved && is_folder {
+                // Its service may take an empty folder for the removal of all its files.
+                chosen.missing.push(format!(
+                    "The folder of {name} was left out of backups, so its services wait. Put its files in place if you \
+                     have them, and run `skep volume forget {name}`."
+                ));
+            } else if is_off.contains(name) && !is_saved {
                 chosen.plan.push(format!("{name} starts empty, because its backups were switched off."));
                 chosen.empty.insert(name.to_owned());
             } else if open.contains(name) {
@@ -190,4 +229,44 @@ fn check_folders(view: &View, group: &BTreeMap<String, Restoration>, at_hand: &[
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::data::backup::Details;
+
+    use super::*;
+
+    /// A target with one snapshot of the state, of `a` and of `b`. The moment 0 stands for none.
+    fn target(moments: [i64; 3]) -> Vec<Listing> {
+        let snapshot = |moment| Snapshot {
+            id: format!("{moment}"),
+            moment: Timestamp(moment),
+            host: String::new(),
+            consistency: Some(skep_model::data::backup::Consistency::Paused),
+            details: Details { swarm: "lost".to_owned(), ..Details::default() },
+            files: 1,
+            bytes: 1,
+        };
+        let listing = |(name, moment): (&str, i64)| Listing {
+            name: name.to_owned(),
+            snapshots: Vec::from_iter((moment > 0).then(|| snapshot(moment))),
+            ..Listing::default()
+        };
+        [SWARM_STATE, "a", "b"].into_iter().zip(moments).map(listing).collect()
+    }
+
+    #[test]
+    fn the_other_target_is_taken_only_if_no_volume_loses_by_it() {
+        let compare = |named, other| {
+            let named = target(named);
+            OtherTarget::compare(&named[0].snapshots[0], &["a", "b"], &named, &target(other), Timestamp(100))
+        };
+        let has_newer = |names: &[&str]| OtherTarget::HasNewer(names.iter().map(|name| (*name).to_owned()).collect());
+        assert_eq!(compare([10, 11, 11], [20, 21, 21]), OtherTarget::IsAhead);
+        assert_eq!(compare([20, 21, 21], [10, 11, 11]), has_newer(&[]));
+        assert_eq!(compare([10, 11, 11], [20, 21, 0]), has_newer(&["a"]));
+        assert_eq!(compare([10, 11, 9], [20, 21, 5]), has_newer(&["a"]));
+        assert_eq!(compare([10, 11, 9], [20, 21, 0]), has_newer(&["a"]));
+    }
 }

@@ -5,12 +5,16 @@ use skep_model::containers::container::HealthConfig;
 use skep_model::data::backup::policy::{self, CONSISTENCY_LABEL, DUMP, LOAD_LABEL};
 use skep_model::data::backup::{Load, Loader, Policy, Restoration, Snapshot};
 use skep_model::data::volume::database::Database;
+use skep_model::data::volume::mounts::is_within;
 use skep_model::deploys::stack::Content;
 use skep_model::services::service::Service;
 use skep_model::services::task::{Mount, MountKind, RestartCondition, RestartPolicy, TaskSpec};
 use skep_store::View;
 
 use crate::volume_use::written_mounts;
+
+/// The folders in which a server writes its socket, its lock and its log.
+const SCRATCH_FOLDERS: [&str; 4] = ["/run", "/var/run", "/var/log", "/tmp"];
 
 /// `command` replaces the label's, unless it is empty. With `content`, a dump is loaded by that revision's database.
 pub(crate) fn in_place(
@@ -45,7 +49,7 @@ pub fn why_not_loadable(view: &View, name: &str, dump: &Snapshot) -> Option<Stri
     loader(view, name, "", None, dump).err()
 }
 
-fn loader(
+pub(super) fn loader(
     view: &View,
     name: &str,
     command: &str,
@@ -99,8 +103,13 @@ pub(crate) fn isolated(task: &TaskSpec, mount_point: &str) -> TaskSpec {
         files.is_seed = false;
         container.mounts.retain(|mount| mount.target != files.target);
     }
+    // A socket takes commands also through a read-only mount.
+    container.mounts.retain(|mount| mount.kind != MountKind::Bind || mount.source.rsplit('.').next() != Some("sock"));
     for mount in container.mounts.iter_mut().filter(|mount| !mount.read_only) {
-        if mount.kind == MountKind::Volume || mount.target == mount_point {
+        let is_scratch = mount.kind == MountKind::Bind
+            && SCRATCH_FOLDERS.iter().any(|folder| is_within(&mount.target, folder))
+            && !is_within(&mount.target, "/run/secrets");
+        if mount.kind == MountKind::Volume || mount.target == mount_point || is_scratch {
             *mount = Mount { kind: MountKind::Volume, target: mount.target.clone(), ..Mount::default() };
         }
         mount.read_only = mount.kind == MountKind::Bind;

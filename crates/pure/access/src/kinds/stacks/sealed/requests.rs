@@ -113,7 +113,7 @@ pub(crate) fn check_backup(request: &Request<'_>, stack: &str, requested: &Backu
             return Err(Denied::BadRequest("a schedule that is off takes no command".to_owned()));
         }
         let has_none = || Denied::BadRequest(format!("the backups of {stack} are not checked"));
-        let history = CheckHistory { failure: None, ..stored.ok_or_else(has_none)?.status.clone() };
+        let history = CheckHistory { failure: None, doubt: None, ..stored.ok_or_else(has_none)?.status.clone() };
         let change = view.put(Resource::with_status(stack, BackupCheck::default(), history));
         return Ok(request.admit_as("stack.check-schedule", stack, vec![change]));
     }

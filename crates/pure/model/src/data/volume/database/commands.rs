@@ -7,6 +7,8 @@ use crate::path::clean;
 use crate::services::storage::is_within;
 use crate::services::task::ContainerSpec;
 
+/// The server in a test of a backup waits until its container has this file, which is made when the data is there.
+pub const START_FILE: &str = "/dev/shm/.skep-start";
 const LOAD: &str = "load && after_load";
 
 /// A container that runs a known server.
@@ -72,6 +74,20 @@ impl<'a> Database<'a> {
     /// Loads the output of [`Self::dump_command`] into a new server.
     pub fn load_command(self) -> String {
         self.command(LOAD)
+    }
+
+    /// Lets a server that waits for [`START_FILE`] start on existing files. If it cannot read them, the command prints
+    /// why.
+    pub fn open_command(self) -> String {
+        let first_file = if self.server.may_be_cache { "." } else { self.server.first_file };
+        self.command(&format!(
+            "require_file {first_file} && before_test && : >{START_FILE} && await_opened && print_damage"
+        ))
+    }
+
+    /// Whether the server reads all its data into memory.
+    pub fn is_in_memory(self) -> bool {
+        self.server.may_be_cache
     }
 
     /// Whether this is the [`Self::load_command`] of any container.

@@ -22,6 +22,19 @@ await_server() {
     done
 }
 
+# A server's script replaces these if it needs more. The last three run only on the copy in a test of a backup.
+find_folder() { :; }
+before_test() { :; }
+await_opened() { await_server; }
+# Prints why the running server cannot read its data. Fails if that cannot be found out.
+print_damage() { :; }
+
+# require_file NAME: fails unless the data has this file. Without it, the image would start a new, empty database.
+require_file() {
+    find_folder
+    [ -e "$folder/$1" ] || { echo "the backup lacks $folder/$1" >&2 && return 1; }
+}
+
 # start_helper COMMAND…: starts a server that runs only before the real one. A stop of the container reaches it, too.
 start_helper() {
     "$@" </dev/null &

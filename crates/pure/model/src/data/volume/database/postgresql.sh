@@ -157,6 +157,24 @@ takes_options() {
 # From version 18 on, the image has a folder of its own.
 find_folder() { [ -e "$folder/PG_VERSION" ] || folder=${PGDATA:-$folder}; }
 
+# The copy has no network, and the admin's password may have been changed with SQL.
+before_test() {
+    PGPORT=$(sed -n 4p "$folder/postmaster.pid" 2>/dev/null) || PGPORT=5432
+    export PGPORT PGHOST=127.0.0.1
+    [ ! -e "$folder/pg_hba.conf" ] || printf 'local all all trust\nhost all all 127.0.0.1/32 trust\n' >"$folder/pg_hba.conf"
+}
+
+# The server accepts clients also without the files of its tables. So all rows are read.
+print_damage() {
+    complaint=$(as_admin pg_dumpall -w 2>&1 >/dev/null) && return
+    case $complaint in
+        *authentication* | *pg_hba.conf* | *password* | *'role "'* | *'permission denied'* | *'shared memory'* | *': not found'*)
+            printf '%s\n' "$complaint" >&2 && return 1
+            ;;
+    esac
+    printf '%s\n' "$complaint" | head -n 3
+}
+
 has_primary_data() {
     find_folder
     [ -e "$folder/PG_VERSION" ] && [ ! -e "$folder/standby.signal" ] && [ ! -e "$folder/recovery.signal" ]

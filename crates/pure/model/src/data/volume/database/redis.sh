@@ -17,6 +17,9 @@ find_password() {
 
 is_ready() { redis-cli ping 2>&1 | grep -E 'PONG|NOAUTH' >/dev/null; }
 
+# A server that is still loading asks for the password, too.
+await_opened() { await_server && find_password && await_server; }
+
 dump() {
     find_password && file=$(mktemp) && redis-cli --rdb "$file" >&2 && cat "$file" && rm "$file"
 }
