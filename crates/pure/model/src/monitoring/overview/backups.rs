@@ -200,7 +200,7 @@ pub struct DataRow {
     pub second_backup: String,
     /// Time of its last test restore.
     pub tried_at: String,
-    /// What that test has proved: `restored`, `database started`, `dump loaded` or `stack started`.
+    /// The result of that test: `restored`, `database started`, `dump loaded` or `stack started`.
     pub proved: String,
     /// The loss if all hosts were lost now, such as `everything` or `the last 3 hours`.
     pub would_lose: String,
