@@ -151,6 +151,26 @@ fn the_only_writer_of_shared_storage_has_stopped_before_it_is_replaced() {
 }
 
 #[test]
+fn the_only_writer_is_not_replaced_while_its_host_answers_without_its_daemon() {
+    if skep_e2e::is_dockerd() {
+        return; // dockerd has no failover delay.
+    }
+    let folder = tempfile::tempdir().expect("a folder");
+    let lab = shared_storage(folder.path());
+    let logs = || ["bound", "external"].map(|name| log(&folder.path().join(name)));
+    lab.lab(&["pause", "node2"]).ok();
+    lab.await_node(1, 2, "Down");
+    let down = Instant::now();
+    eventually(LATER, "the failover delay has passed twice", || {
+        assert_eq!(logs(), ["start"; 2]);
+        down.elapsed() > 2 * DELAY
+    });
+    assert!(skep(&lab, "service explain bound").contains("its machine still answers"));
+    lab.lab(&["kill", "node2"]).ok();
+    eventually(LATER, "both writers have moved", || logs() == ["start start"; 2]);
+}
+
+#[test]
 fn the_loss_of_the_managers_stops_no_writer() {
     if skep_e2e::is_dockerd() {
         return; // dockerd has no such setting.

@@ -74,7 +74,7 @@ pub enum BackupCommand {
     /// Restore volumes from the backup target, in place or under a new name
     ///
     /// The command says what it would replace, and asks. The snapshot is downloaded beside the present data while the
-    /// tasks run. Then they are stopped, and start on the restored data. The replaced data is kept for a day. After a
+    /// tasks run. Then they are stopped, and start on the restored data. The replaced data is set aside. After a
     /// failure the present data stays in use. Interrupting this command does not end the restore; `skep backup cancel`
     /// does.
     ///

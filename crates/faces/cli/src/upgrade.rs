@@ -6,6 +6,7 @@
 
 mod file;
 mod host;
+mod uploads;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -118,6 +119,7 @@ impl Upgrade {
             format!("{} has the SHA-256 {}.", path.display(), file.digest),
             format!("An upgrade restarts the daemons, but no container, in this order: {}.", order.join(", ")),
         ]);
+        consent::explain(&uploads::describe(api, plan.state_format).await?);
         if !self.dry_run && !self.consent.force {
             eprintln!(
                 "If the release converts the swarm's state, only a backup leads back: `skep backup state export`."

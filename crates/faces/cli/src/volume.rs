@@ -126,11 +126,11 @@ pub enum VolumeCommand {
     },
     /// Take a volume back to an earlier state
     ///
-    /// Data that was removed or replaced is set aside for at least a day. Without a state, the newest such copy becomes
-    /// the volume's data, and its tasks restart on it. The present data is set aside in turn, so a second undo reverses
-    /// the first.
+    /// Data that was removed or replaced is set aside for a day, and until a backup has it. Without a state, the newest
+    /// such copy becomes the volume's data, and its tasks restart on it. The present data is set aside in turn, so a
+    /// second undo reverses the first.
     Undo(undo::UndoArgs),
-    /// Delete a volume's copies that are set aside, on all nodes, to free their room at once
+    /// Delete a volume's set-aside copies and local snapshots, on all nodes, to free their room at once
     ///
     /// The data that is in use stays, as do its standby and its backups. This cannot be undone.
     Purge {

@@ -42,7 +42,9 @@ pub(crate) fn save(
             snapshot::check_moment(*moment)?;
             let volume = Volume::open(folder, Scope::of(&backup.details, folder), &context.watch)?;
             let save = |session: &Session| Ok((context.in_background(|| save_live(session, volume))?, *moment));
-            writer.write(Consistency::Live, Box::new(save))
+            // Nothing writes to data that is set aside.
+            let consistency = if backup.details.is_set_aside { Consistency::Paused } else { Consistency::Live };
+            writer.write(consistency, Box::new(save))
         }
         Source::Hook { file_name, moment } => {
             snapshot::check_moment(*moment)?;

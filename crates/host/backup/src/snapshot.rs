@@ -52,6 +52,8 @@ struct Description {
     unsaved_images: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     excluded: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_set_aside: bool,
 }
 
 impl Description {
@@ -77,6 +79,7 @@ fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
         images,
         unsaved_images,
         excluded,
+        is_set_aside,
         release: _,
         is_on_own_disk: _,
     } = details.clone();
@@ -96,6 +99,7 @@ fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
         images,
         unsaved_images,
         excluded,
+        is_set_aside,
         disk_bytes,
     })
     .map_err(Error::internal)
@@ -161,6 +165,7 @@ pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
         images,
         unsaved_images,
         excluded,
+        is_set_aside,
         disk_bytes: _,
     } = Description::of(file);
     let nanoseconds = file.time.timestamp().as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into());
@@ -185,6 +190,7 @@ pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
             images,
             unsaved_images,
             excluded,
+            is_set_aside,
             release: String::new(),
             is_on_own_disk: false,
         },

@@ -57,11 +57,12 @@ pub fn data_without_home(view: &View) -> Vec<HomelessData> {
             }
         }
     }
+    let saved = BTreeSet::from_iter(crate::plain_copies(view).into_values().map(|copy| (copy.node, copy.volume)));
     for node in view.nodes() {
         let volumes = view.get::<HostVolumes>(node.id.as_str()).into_iter().flat_map(|report| &report.spec.volumes);
         for (name, local) in volumes.filter(|(name, local)| !local.is_empty && !excused.contains(name)) {
             let home = view.get::<Volume>(name).and_then(|volume| volume.status.home.node());
-            if home != Some(&node.id) && local.marker.is_none() {
+            if home != Some(&node.id) && local.marker.is_none() && !saved.contains(&(node.id.clone(), name.clone())) {
                 let data = of_host(name, local, home.is_some(), mounted.contains(name));
                 found.entry(name.clone()).or_insert(data).hosts.insert(node.description.hostname.clone());
             }
@@ -98,6 +99,8 @@ fn of_task<'a>(spec: &'a ServiceSpec, task: &'a Task) -> impl Iterator<Item = Ho
 
 fn of_host(name: &str, local: &LocalVolume, has_home: bool, is_mounted: bool) -> HomelessData {
     let advice = match () {
+        // It lacks nothing but a target.
+        () if local.plain.is_some() => "",
         () if has_home => "It is a further copy. Only the one on the volume's home is backed up.",
         () if local.is_homeless => "It has a driver, options or a copy on each node. Back it up yourself.",
         () if is_mounted => {

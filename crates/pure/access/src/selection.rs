@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::data::backup::{MAX_VOLUMES_PER_RUN, SWARM_STATE};
+use skep_model::data::backup::{MAX_VOLUMES_PER_RUN, SWARM_STATE, is_backup_name};
 use skep_model::error::Invalid;
-use skep_model::names::is_volume_name;
 
 const MAX_STACK_BYTES: usize = 255;
 
@@ -26,7 +25,7 @@ impl Selection {
         if volumes.len() > MAX_VOLUMES_PER_RUN {
             return Err(Invalid(format!("too many volumes: name at most {MAX_VOLUMES_PER_RUN}")));
         }
-        if let Some(name) = volumes.iter().find(|name| !is_volume_name(name) && *name != SWARM_STATE) {
+        if let Some(name) = volumes.iter().find(|name| !is_backup_name(name) && *name != SWARM_STATE) {
             return Err(invalid_name(name));
         }
         if stack.len() > MAX_STACK_BYTES {

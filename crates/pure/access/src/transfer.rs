@@ -18,7 +18,7 @@ pub enum Transfer {
         from: String,
         to: Destination,
     },
-    /// A copy of the volume is set aside for a day. Its tasks go on.
+    /// A copy of the volume is set aside. Its tasks go on.
     KeepCopy {
         name: String,
     },

@@ -90,6 +90,18 @@ pub(crate) fn written_mounts(view: &View, service: &Service) -> Vec<HomedMount> 
     all.filter(|mount| mount.is_written && !is_barred(mount)).collect()
 }
 
+/// Returns the volumes with a home to which a stack writes. One that was taken down has no services until its deploy
+/// has passed the backup.
+pub fn written_by_stack(view: &View, stack: &str) -> BTreeSet<String> {
+    let mut services = view.services_of(stack).peekable();
+    let mut names = match services.peek() {
+        None => view.volumes_of_stack(stack),
+        Some(_) => services.flat_map(|service| written_mounts(view, service)).map(|mount| mount.name).collect(),
+    };
+    names.retain(|name| view.get::<Volume>(name).is_some_and(|volume| volume.status.home.node().is_some()));
+    names
+}
+
 /// Returns the volumes that their policy leaves out of backups, unless they are named. A label counts before the leader
 /// has stored it.
 pub(crate) fn left_out_of_backups(view: &View) -> BTreeSet<String> {

@@ -61,6 +61,7 @@ impl Dirty {
                     if old.spec == new.spec
                         && old.status.state == new.status.state
                         && old.status.has_left() == new.status.has_left()
+                        && old.status.host_answers == new.status.host_answers
                         && old.role == new.role
                         && old.status.address == new.status.address
                         && old.description == new.description => {}

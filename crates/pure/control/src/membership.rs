@@ -83,7 +83,7 @@ pub fn ready(
         changes.push(Change::SetNodeDescription { node_id: node_id.clone(), description });
     }
     if node.status.state != NodeState::Ready || node.status.address != address {
-        let status = NodeStatus { state: NodeState::Ready, message: String::new(), address, since: now };
+        let status = NodeStatus { state: NodeState::Ready, address, since: now, ..NodeStatus::default() };
         changes.push(Change::SetNodeStatus { node_id: node_id.clone(), status });
     }
     changes
@@ -101,8 +101,15 @@ pub fn down(view: &View, node_id: &NodeId, message: &str, now: Timestamp) -> Opt
             message: message.to_owned(),
             address: node.status.address,
             since: now,
+            host_answers: false,
         },
     })
+}
+
+/// Records that the host of a node which is down no longer answers. The failover delay begins now.
+pub fn fell_silent(node: &Node, now: Timestamp) -> Change {
+    let status = NodeStatus { host_answers: false, since: now, ..node.status.clone() };
+    Change::SetNodeStatus { node_id: node.id.clone(), status }
 }
 
 /// Marks all nodes but those that are down as unknown, because a new leader has heard from none (swarmkit's
@@ -118,6 +125,7 @@ pub fn unknown(view: &View, now: Timestamp) -> Vec<Change> {
                 message: "Node moved to \"unknown\" state due to leadership change in cluster".into(),
                 address: node.status.address,
                 since: now,
+                host_answers: false,
             },
         })
         .collect()
@@ -134,6 +142,7 @@ pub fn disconnected(view: &View, node_id: &NodeId, now: Timestamp) -> Option<Cha
             message: "node is currently trying to find new manager".into(),
             address: node.status.address,
             since: now,
+            host_answers: false,
         },
     })
 }

@@ -56,6 +56,13 @@ impl OnlyWriter {
     }
 }
 
+/// Whether the task's node is down while its host still answers. Nothing has stopped the task then, unless it has
+/// `stop-after`. So it is not replaced, however long that lasts.
+pub(crate) fn is_on_answering_host(view: &View, task: &Task) -> bool {
+    let node = task.node_id.as_ref().and_then(|id| view.node(id));
+    node.is_some_and(|node| node.status.host_answers) && task.may_be_running() && task.stop_after().is_none()
+}
+
 /// Time after its node was declared down within which a task with this `stop-after` has surely ended.
 pub(crate) fn killed_within(stop_after: Duration) -> Duration {
     stop_after + stop_after / CLOCKS + KILL

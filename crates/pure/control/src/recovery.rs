@@ -212,7 +212,8 @@ impl<'a> Draft<'a> {
         }
         for node in self.old.nodes().filter(|node| node.id != self.restorer.node) {
             let message = "a host of the swarm that was backed up".to_owned();
-            let status = NodeStatus { state: NodeState::Down, message, address: None, since: self.restorer.now };
+            let status =
+                NodeStatus { state: NodeState::Down, message, since: self.restorer.now, ..NodeStatus::default() };
             self.changes.push(Change::SetNodeStatus { node_id: node.id.clone(), status });
         }
     }
@@ -283,6 +284,18 @@ impl<'a> Draft<'a> {
         }
         self.plan.extend(choice.plan);
         self.recovery.missing.extend(choice.missing);
+        for (name, copy) in skep_access::plain_copies(self.old) {
+            let is_saved = listings.iter().any(|listing| listing.name == name && !listing.snapshots.is_empty());
+            let sentences = if copy.is_of_service { &mut self.recovery.missing } else { &mut self.plan };
+            if is_saved {
+                let new_name = if name == copy.volume { "" } else { " --as NAME" };
+                sentences.push(format!(
+                    "The volume {name} had no home, so it waits in the backups: `skep backup restore {name}{new_name}`."
+                ));
+            } else if copy.policy.off.is_none() {
+                sentences.push(format!("The volume {name} is in no backup."));
+            }
+        }
         for data in skep_access::data_without_home(self.old) {
             let sentences = if data.is_of_service { &mut self.recovery.missing } else { &mut self.plan };
             sentences.push(format!("The {} {} is in no backup.", data.kind, data.name));

@@ -54,6 +54,8 @@ pub type Labels = BTreeMap<String, String>;
 
 /// Label with the name of an object's stack.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+/// Label with the name of the project that `docker compose up` has made an object for.
+pub const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// Metadata of every replicated object. `version` is Docker's `Version.Index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

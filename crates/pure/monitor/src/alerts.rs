@@ -7,7 +7,7 @@ use std::time::Duration;
 use skep_control::loops::LoopStatus;
 use skep_model::Timestamp;
 use skep_model::admin::settings::{ALERTS_DELAY, Settings};
-use skep_model::data::backup::{IMAGES, SWARM_STATE, TargetSlot};
+use skep_model::data::backup::{BackupHistory, IMAGES, SWARM_STATE, TargetSlot};
 use skep_model::monitoring::alerts::{Problems, SentAlerts};
 use skep_model::monitoring::overview::{
     BackupRow, BackupState, FailedMove, Health, HealthState, NodeRowState, Overview, ReplicationRow, ReplicationState,
@@ -180,9 +180,9 @@ pub fn missing_certificates(names: Vec<(String, Option<String>)>) -> Problems {
     problems.collect()
 }
 
-/// Returns what keeps the swarm from coming back: it is a rehearsal, an image is in no backup, or a stack did not start
-/// from its backup.
-pub fn gaps_in_backups(view: &View) -> Problems {
+/// Returns what keeps the swarm from coming back: it is a rehearsal, an image is in no backup, a stack did not start
+/// from its backup, a database cannot be tested, or the backups of a volume without a home fail.
+pub fn gaps_in_backups(view: &View, now: Timestamp) -> Problems {
     let state = view.backup_history(TargetSlot::First, SWARM_STATE).and_then(|history| history.last_good.as_ref());
     let image = state.and_then(|state| state.details.unsaved_images.first_key_value());
     let image = image.map(|(name, reason)| {
@@ -190,7 +190,30 @@ pub fn gaps_in_backups(view: &View) -> Problems {
     });
     let rehearsal =
         view.is_rehearsal().then(|| ("rehearsal/swarm".to_owned(), crate::protection::REHEARSAL.to_owned()));
-    image.into_iter().chain(rehearsal).chain(crate::sealed_copies::failed_checks(view)).collect()
+    let of_volumes = untested_databases(view).chain(of_plain_copies(view, now));
+    image.into_iter().chain(rehearsal).chain(crate::sealed_copies::failed_checks(view)).chain(of_volumes).collect()
+}
+
+fn untested_databases(view: &View) -> impl Iterator<Item = (String, String)> {
+    view.all::<BackupHistory>().filter(|history| history.spec.schedule.is_some()).filter_map(|history| {
+        let doubt = history.spec.database_tests.doubt.as_ref().filter(|doubt| doubt.is_lasting())?;
+        let (name, reason) = (history.name, doubt.reason.trim_end_matches('.'));
+        let text = format!("skep cannot find out whether the database opens the backup of {name}: {reason:.400}.");
+        Some((format!("backup-untested/{name}"), text))
+    })
+}
+
+fn of_plain_copies(view: &View, now: Timestamp) -> Problems {
+    let mut found = Problems::new();
+    for name in skep_access::plain_copies(view).into_keys() {
+        for slot in TargetSlot::BOTH {
+            let subject = format!("volume {name}{}", if slot.is_first() { "" } else { TO_SECOND });
+            let problems =
+                crate::backups::row(view, slot, &name, now).into_iter().flat_map(|row| backup_problems(&subject, &row));
+            found.extend(problems.map(|(kind, text)| (format!("{kind}/{}", slot.history_name(&name)), text)));
+        }
+    }
+    found
 }
 
 /// Returns the problems of this manager's loops.

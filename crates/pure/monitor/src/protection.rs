@@ -1,7 +1,7 @@
 //! Lists all data in the swarm, and says for each item whether backups protect it. The list shows what would be lost if
 //! all hosts died now.
 
-use skep_access::{data_without_home, database_test, why_not_loadable};
+use skep_access::{PlainCopy, data_without_home, database_test, plain_copies, why_not_loadable};
 use skep_model::data::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TEST_PERIOD, TargetSlot};
 use skep_model::data::volume::Volume;
 use skep_model::data::volume::claims::split_volume_name;
@@ -31,6 +31,9 @@ pub fn status(view: &View, now: Timestamp) -> BackupStatus {
     let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
     let mut data = Vec::from_iter(homed.map(|volume| unless_on_own_disk(view, of_volume(view, &volume, now))));
     data.extend(of_state(view, now));
+    data.extend(
+        plain_copies(view).iter().map(|(name, copy)| unless_on_own_disk(view, of_plain(view, name, copy, now))),
+    );
     data.extend(data_without_home(view).into_iter().map(|found| DataRow {
         node: Vec::from_iter(found.hosts).join(", "),
         stack: found.stack,
@@ -92,6 +95,8 @@ fn saved(view: &View, name: &str, kind: DataKind, is_taken_along: bool, now: Tim
     {
         let reason = interrupted.reason.trim_end_matches('.');
         (ProtectionLevel::Pending, format!("Its test restore or clean-up was interrupted, and is repeated: {reason}."))
+    } else if first.tried_at.is_empty() && kind != DataKind::State {
+        (ProtectionLevel::Pending, "Its backup has yet to be restored in a test.".to_owned())
     } else {
         (ProtectionLevel::Protected, String::new())
     };
@@ -111,6 +116,14 @@ fn saved(view: &View, name: &str, kind: DataKind, is_taken_along: bool, now: Tim
 
 fn last_good<'a>(view: &'a View, name: &str) -> Option<&'a Snapshot> {
     view.backup_history(TargetSlot::First, name)?.last_good.as_ref()
+}
+
+fn of_plain(view: &View, name: &str, copy: &PlainCopy, now: Timestamp) -> DataRow {
+    let mut row = saved(view, name, DataKind::Volume, false, now);
+    if copy.policy.off.is_some() {
+        (row.protection, row.note) = (ProtectionLevel::Off, String::new());
+    }
+    DataRow { stack: copy.stack.clone().unwrap_or_default(), node: hostname(view, &copy.node), ..row }
 }
 
 fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRow {
@@ -148,7 +161,7 @@ fn of_volume(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> DataRo
     } else if check.is_some_and(|check| check.failure.is_some()) {
         row.protection = ProtectionLevel::Failing;
         row.note = format!("Its stack's backup check failed: `skep backup check -p {}` checks again.", row.stack);
-    } else if row.protection == ProtectionLevel::Protected {
+    } else if row.protection == ProtectionLevel::Protected || row.tried_at.is_empty() {
         let of_check = check
             .and_then(|check| check.doubt.as_ref())
             .map(|_| "The last check of its stack's backup has come to no result, and is repeated.".to_owned());
@@ -167,7 +180,7 @@ fn note_proof(
     row: &mut DataRow,
     now: Timestamp,
 ) -> Option<String> {
-    report(view, volume.status.home.node()?).filter(|report| report.tests_databases)?;
+    report(view, volume.status.home.node()?).filter(|report| report.knows_new_jobs)?;
     database_test(view, volume.name, last)?;
     let tests = &view.backup_history(TargetSlot::First, volume.name)?.database_tests;
     let passed_check = crate::sealed_copies::check_history(view, &row.stack).and_then(|it| it.last_good.as_ref());

@@ -59,7 +59,7 @@ fn describe(view: &View, run: &Run<'_>) -> RunRow {
 
 fn kind(work: &Work) -> &'static str {
     match work {
-        Work::Backup(_) => "backup",
+        Work::Backup(_) | Work::SaveSetAside(_) => "backup",
         Work::Restore { .. } | Work::RestorePath { .. } | Work::RestoreImages(_) => "restore",
         Work::Upkeep(_) | Work::DatabaseTest(_) => "upkeep",
     }
@@ -105,6 +105,7 @@ fn under_way(view: &View, run: &Run<'_>, part: &Part, row: JobRow) -> JobRow {
             ("saving, with any new images that no registry has", "finishing")
         }
         Work::Backup(_) => ("saving", "finishing"),
+        Work::SaveSetAside(_) => ("saving data that was set aside", "finishing"),
         Work::Restore { .. } if matches!(part.job, Job::Restore { load: Some(_), .. }) => {
             ("fetching and loading the dump", "loaded")
         }
@@ -197,6 +198,7 @@ pub fn listed_snapshot(lineage: &Lineage, volume: &str, snapshot: &Snapshot, now
         (!lineage.includes(snapshot), "another swarm's"),
         (snapshot.is_from_future(now), "from the future"),
         (snapshot.is_hollow(), "holds nothing"),
+        (snapshot.details.is_set_aside, "was set aside"),
     ];
     let remark = remarks.into_iter().find(|(applies, _)| *applies).map_or("", |(_, remark)| remark);
     SnapshotRow { remark: remark.to_owned(), ..snapshot_row(volume, snapshot) }

@@ -150,7 +150,7 @@ pub(crate) fn failed_checks(view: &View) -> Problems {
 }
 
 /// Returns the timeline's sentence for a copy that has ended.
-pub(crate) fn result(copy: &Stored<'_, SealedCopy>) -> Option<(Tone, String)> {
+pub(crate) fn result(view: &View, copy: &Stored<'_, SealedCopy>) -> Option<(Tone, String)> {
     let (stack, end) = (&copy.spec.production, copy.status.end()?);
     let took = in_words(end.at.since(copy.status.began_at).max(Duration::from_secs(1)));
     match (&copy.spec.purpose, &end.failure) {
@@ -162,6 +162,11 @@ pub(crate) fn result(copy: &Stored<'_, SealedCopy>) -> Option<(Tone, String)> {
         }
         (CopyPurpose::BackupCheck(_), None) => {
             Some((Tone::Good, format!("Stack {stack} started from its backup in {took}")))
+        }
+        (CopyPurpose::BackupCheck(_), Some(failure))
+            if check_history(view, stack).is_some_and(|it| it.doubt.is_some()) =>
+        {
+            Some((Tone::Warning, format!("The backup check of stack {stack} came to no result: {}", failure.reason)))
         }
         (CopyPurpose::BackupCheck(_), Some(failure)) => {
             Some((Tone::Bad, format!("The backup check of stack {stack} failed: {}", failure.reason)))

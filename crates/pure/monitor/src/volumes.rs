@@ -16,7 +16,7 @@ use skep_access::EarlierState;
 use skep_control::volumes::{User, obstacle, plan_drain, users};
 use skep_model::data::backup::TargetSlot;
 use skep_model::data::volume::replication::{BlockCopy, CopyContent};
-use skep_model::data::volume::{Home, Origin, Volume, mounts};
+use skep_model::data::volume::{Home, Origin, SpentCopy, Volume, mounts};
 use skep_model::monitoring::overview::{
     BackupRow, CopyRow, CopyState, DrainPreview, DrainedVolume, StandbyRow, StateRow, VolumeRow, VolumeState,
     VolumeUser,
@@ -234,6 +234,12 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
         for (key, copy) in &report.set_aside {
             let Some(volume) = view.get::<Volume>(&copy.name) else { continue };
             let spent = volume.status.spent.iter().find(|spent| spent.node == node.id && spent.key == *key);
+            let awaits_target = |spent: &SpentCopy| {
+                let is_off = view.protection(&copy.name).is_some_and(|policy| policy.off.is_some());
+                let can_be_saved =
+                    view.backup_target(TargetSlot::First).is_some() && !report.block_copies.contains_key(key);
+                spent.is_only_copy && !is_off && !can_be_saved
+            };
             let is_due = spent.is_some_and(|spent| spent.kept_until.is_none());
             found.entry(&copy.name).or_default().push(CopyRow {
                 key: key.clone(),
@@ -244,7 +250,7 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
                 },
                 bytes: copy.bytes,
                 set_aside_at: copy.since.to_string(),
-                remove_at: time(spent.and_then(|spent| spent.kept_until)),
+                remove_at: time(spent.filter(|spent| !awaits_target(spent)).and_then(|spent| spent.kept_until)),
                 ..here()
             });
         }

@@ -2,14 +2,13 @@
 
 use std::net::Ipv4Addr;
 
+use skep_model::COMPOSE_PROJECT_LABEL;
 use skep_model::Labels;
 use skep_model::routing::proxy::RoutedContainer;
 use skep_model::services::service::ServiceSpec;
 
 use crate::settings::Settings;
 use crate::{default_rule, selection};
-
-const PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// Whether a container with these labels has routes under any settings.
 pub fn may_have_routes(labels: &Labels) -> bool {
@@ -28,7 +27,7 @@ pub fn trusts(settings: &Settings, node_id: &str) -> bool {
 /// The container as selection sees it. Replicas of a Compose service have one name, and so share their balancer.
 fn as_service(container: &RoutedContainer) -> ServiceSpec {
     let labels = container.labels.clone();
-    let of_compose = labels.get("com.docker.compose.service").zip(labels.get(PROJECT_LABEL));
+    let of_compose = labels.get("com.docker.compose.service").zip(labels.get(COMPOSE_PROJECT_LABEL));
     let name = of_compose.map_or_else(|| container.name.clone(), |(service, project)| format!("{service}_{project}"));
     ServiceSpec { name, labels, ..ServiceSpec::default() }
 }
@@ -53,7 +52,8 @@ pub fn labels(container: &RoutedContainer, settings: &Settings) -> Labels {
 pub fn address<'a>(container: &'a RoutedContainer, settings: &Settings) -> Option<(&'a String, Ipv4Addr)> {
     let spec = as_service(container);
     let preferred = selection::preferred_network(&spec, settings).and_then(|name| {
-        let in_project = || container.addresses.get_key_value(&format!("{}_{name}", spec.labels.get(PROJECT_LABEL)?));
+        let in_project =
+            || container.addresses.get_key_value(&format!("{}_{name}", spec.labels.get(COMPOSE_PROJECT_LABEL)?));
         container.addresses.get_key_value(name).or_else(in_project)
     });
     preferred.or(container.addresses.first_key_value()).map(|(name, address)| (name, *address))

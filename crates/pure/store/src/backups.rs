@@ -1,8 +1,10 @@
 //! Reads what the swarm's state says about backups: where they are stored, each volume's backup policy and past
 //! backups, and whether the swarm is being recovered from a backup.
 
-use skep_model::data::backup::{BackupHistory, BackupTarget, Lineage, Protection, Recovery, TargetSlot};
-use skep_model::data::volume::Volume;
+use skep_model::Timestamp;
+use skep_model::data::backup::{BackupHistory, BackupTarget, Lineage, Protection, Recovery, ReleaseBackup, TargetSlot};
+use skep_model::data::volume::{SpentCopy, Volume, VolumeStatus};
+use skep_model::deploys::stack::Revision;
 use skep_model::resource::{ONLY, Owner, Resource, ResourceKey, Stored};
 use skep_model::services::storage::is_within;
 
@@ -31,6 +33,23 @@ impl View {
     pub fn protect(&self, volume: &str, protection: Protection) -> Change {
         let owner = Owner::Resource(ResourceKey::of::<Volume>(volume));
         self.put(Resource::new(volume, protection).owned_by(Some(owner)))
+    }
+
+    /// Returns the change that stores the backup before the revision with this key.
+    pub fn put_release_backup(&self, key: &str, backup: ReleaseBackup) -> Change {
+        let owner = Owner::Resource(ResourceKey::of::<Revision>(key));
+        self.put(Resource::new(key, backup).owned_by(Some(owner)))
+    }
+
+    /// Returns the copies of data that a command replaces or removes. The home's stays until a backup has it.
+    pub fn given_up_copies(&self, spec: &Volume, status: &VolumeStatus, now: Timestamp) -> Vec<SpentCopy> {
+        let is_home = |copy: &SpentCopy| status.home.node() == Some(&copy.node);
+        let copies = status.data_as_spent(spec, now).into_iter();
+        copies.map(|copy| if is_home(&copy) { self.as_only_copy(copy) } else { copy }).collect()
+    }
+
+    pub fn as_only_copy(&self, copy: SpentCopy) -> SpentCopy {
+        SpentCopy { is_only_copy: self.format() >= Format::FIFTH, ..copy }
     }
 
     /// Whether the state can hold policies, folders' backups and all else of ADR 0043.

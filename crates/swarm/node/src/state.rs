@@ -244,7 +244,12 @@ mod tests {
         let password = "a password that is on no worker's disk";
         let job = Job::SaveState { details: Details::default() };
         let jobs = [("_swarm".to_owned(), JobOrder { job, password: Credential::new(password), may_begin: true })];
-        let order = RunOrder { target: Target::Folder("/backups".into()), stage: Stage::Preparing, jobs: jobs.into() };
+        let order = RunOrder {
+            target: Target::Folder("/backups".into()),
+            is_local: false,
+            stage: Stage::Preparing,
+            jobs: jobs.into(),
+        };
         let set = AssignmentSet { runs: [("run".to_owned(), order)].into(), ..AssignmentSet::default() };
         files.save_assignments(None, &set).unwrap();
         assert!(!String::from_utf8_lossy(&fs::read(files.assignments_path()).unwrap()).contains(password));

@@ -121,7 +121,7 @@ async fn step(observer: &Observer, notifier: &mut Notifier, outbox: &mut Outbox)
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
     present.extend(failing_loops(&node.loops().statuses(), &settings, now()));
     present.extend(notifier.failing_channels());
-    present.extend(skep_monitor::alerts::gaps_in_backups(&view));
+    present.extend(skep_monitor::alerts::gaps_in_backups(&view, now()));
     present.extend(skep_monitor::missed_guards::problems(&view));
     let leads = observer.leads();
     let before = notifier.firing_at_start(&view);

@@ -8,6 +8,7 @@ mod files;
 mod images;
 mod key_changes;
 mod owners;
+mod plain_volumes;
 mod policies;
 mod postgresql;
 mod releases;

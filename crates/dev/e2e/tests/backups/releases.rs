@@ -87,3 +87,23 @@ fn the_newer_release_does_not_start_on_the_old_data_when_the_rollback_fails() {
     shop.deploy(0);
     assert_eq!(shop.inside("app", "tail -2 /data/rows"), "schema v2\nstart v2");
 }
+
+#[test]
+fn without_a_target_a_local_snapshot_undoes_a_migration_and_the_newest_two_stay() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    let shop = Project::new(&swarm, "shop", SHOP);
+    shop.deploy(0);
+    for (old, new) in [("v1", "v2"), ("v2", "v3"), ("v3", "v4")] {
+        shop.inside("app", &format!("echo order under {old} >>/data/rows"));
+        shop.edit("compose.yaml", old, new);
+        shop.deploy(0);
+    }
+    let snapshots = format!("{}/volumes/.snapshots", swarm.lab.data_root(1).display());
+    swarm.soon(&format!("echo [$(find {snapshots}/shop_data -path '*/snapshots/*' -type f | wc -l)]"), "[2]");
+    has(&shop.exits(1, "skep rollback shop 1 --with-data --yes"), &["`skep rollback shop 3 --with-data` has one"]);
+
+    has(&shop.exits(0, "skep rollback shop 2 --with-data --yes"), &["until `skep volume purge` deletes it"]);
+    assert_eq!(shop.inside("app", "tail -3 /data/rows"), "start v2\norder under v2\nstart v2");
+    shop.exits(0, "skep volume purge --yes shop_data");
+    swarm.soon(&format!("echo [$(ls {snapshots})]"), "[]");
+}

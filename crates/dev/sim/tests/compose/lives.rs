@@ -168,7 +168,14 @@ fn a_new_major_version_stops_nothing_without_a_target_and_a_confirmation() {
     assert!(says(upgrade(&mut swarm, true), "skep backup target set"));
 
     let (target, key) = (Target::Folder("/backups".to_owned()), RecoveryKey::new([7; 32]));
-    let target = BackupTarget { target, key, schedule: None, retention: Retention::USUAL, was_empty: false };
+    let target = BackupTarget {
+        target,
+        key,
+        schedule: None,
+        retention: Retention::USUAL,
+        was_empty: false,
+        is_schedule_off: false,
+    };
     swarm.commit(vec![swarm.view().put(Resource::new(ONLY, target))]);
     assert!(says(upgrade(&mut swarm, false), "cannot read the files of PostgreSQL 17"));
     assert!(swarm.plan(&compose(postgres(18))).data.needs_confirmation);

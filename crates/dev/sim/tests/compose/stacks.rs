@@ -48,7 +48,14 @@ fn after_down_and_pull_a_deploy_is_an_update_with_its_rollback() {
 fn after_down_a_new_image_waits_for_a_backup_and_a_failure_returns_to_the_last_release() {
     let mut owner = deployed(APP);
     let (target, key) = (Target::Folder("/backups".to_owned()), RecoveryKey::new([7; 32]));
-    let target = BackupTarget { target, key, schedule: None, retention: Retention::USUAL, was_empty: false };
+    let target = BackupTarget {
+        target,
+        key,
+        schedule: None,
+        retention: Retention::USUAL,
+        was_empty: false,
+        is_schedule_off: false,
+    };
     owner.swarm.commit(vec![owner.swarm.view().put(Resource::new(ONLY, target))]);
     owner.swarm.rest();
     owner.down();

@@ -81,7 +81,7 @@ pub struct DeployFlags {
     /// After a failure, also roll back services whose new version has run on a volume
     #[arg(long, hide = true)]
     rollback_writers: bool,
-    /// Take no backup of the protected volumes before a migration or a new image, only afterwards
+    /// Take no backup or local snapshot of the volumes before a migration or a new image
     #[arg(long)]
     no_backup: bool,
     /// Run the release on a sealed copy with production's data first, and deploy it only if it comes up there

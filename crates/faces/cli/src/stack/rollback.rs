@@ -26,7 +26,7 @@ pub struct RollbackFlags {
     /// After a failure, also roll back services whose other version has run on a volume
     #[arg(long, hide = true, conflicts_with = "dry_run")]
     rollback_writers: bool,
-    /// Also return the protected volumes to the backup that the next deploy took; later writes are set aside
+    /// Also return the volumes to the backup or snapshot that the next deploy took; later writes are set aside
     #[arg(long)]
     with_data: bool,
     /// Do not ask before the data is replaced

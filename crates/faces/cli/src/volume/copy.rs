@@ -24,7 +24,7 @@ pub struct CopyArgs {
 
 #[derive(Args)]
 pub(super) struct TargetFlags {
-    /// Replace the data that this volume has. Its tasks restart, and the old data is set aside for a day
+    /// Replace the data that this volume has. Its tasks restart, and the old data is set aside
     #[arg(long, value_name = "VOLUME", add = complete::volumes())]
     pub(super) give_up: Option<String>,
     /// An earlier form of --give-up

@@ -80,6 +80,8 @@ fn volume_parts(name: String, path: PathBuf) -> Vec<(Kind, String, PathBuf)> {
     let volume_of = |copy: &Path| skep_engine::volume::name_of_set_aside(copy).unwrap_or_default();
     match name.as_str() {
         ".aside" => entries(&path).map(|(_, copy)| (Kind::SetAside, volume_of(&copy), copy)).collect(),
+        // `skep volume purge` deletes these, too.
+        ".snapshots" => entries(&path).map(|(name, snapshots)| (Kind::SetAside, name, snapshots)).collect(),
         ".standby" => {
             let standbys = entries(&path).filter(|(name, _)| !name.starts_with('.'));
             standbys.map(|(name, copy)| (Kind::Standby, name, copy)).collect()

@@ -59,7 +59,7 @@ pub(crate) fn routes() -> Vec<Route> {
         ),
         post("/skep/volumes/{name}/keep-copy", Need::VolumeHome, keep)
             .body(FORM_BYTES)
-            .manual(doc("Sets a copy of a volume aside for a day, while its tasks go on.").returns::<Effect>()),
+            .manual(doc("Sets a copy of a volume aside, while its tasks go on.").returns::<Effect>()),
     ];
     routes.extend(hosts::routes());
     routes
@@ -130,7 +130,7 @@ async fn keep(
     keep_copy(&state, &admission, &name).await.map(Json)
 }
 
-/// Has the home copy a volume at one moment, and set that copy aside for a day. The volume's tasks go on.
+/// Has the home copy a volume at one moment, and set that copy aside. The volume's tasks go on.
 pub(crate) async fn keep_copy(state: &ServerState, admission: &Admission, name: &str) -> Result<Effect> {
     let work = Work::plan(state, admission, Transfer::KeepCopy { name: name.to_owned() })?;
     Box::pin(work.copy(admission, Box::new(|_, _| ()))).await

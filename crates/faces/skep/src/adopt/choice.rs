@@ -2,12 +2,11 @@
 //! I/O.
 
 use serde_json::Value;
+use skep_model::COMPOSE_PROJECT_LABEL;
 use skep_model::STACK_LABEL;
 use skep_model::services::extras::volumes::is_generated_name;
 
 use super::source::{Object, volumes_of};
-
-const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// The traces that a swarm has left in dockerd's data root.
 pub(super) struct Traces<'a> {

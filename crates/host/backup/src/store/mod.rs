@@ -87,7 +87,7 @@ pub(crate) fn has_repository(store: &dyn Store, name: &str) -> Result<bool> {
 }
 
 pub(crate) fn check_repository_name(name: &str) -> Result<()> {
-    Ok(check_word("volume name", name, "._-")?)
+    Ok(check_word("volume name", name, "._-@")?)
 }
 
 /// Returns a new path to write a file to, before it is renamed to `path`.

@@ -109,6 +109,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
     let details = Details {
         release: String::new(),
         is_on_own_disk: false,
+        is_set_aside: false,
         excluded: ["cache".to_owned()].into(),
         supersedes: Vec::new(),
         is_extra: true,

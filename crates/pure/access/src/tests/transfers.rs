@@ -48,7 +48,7 @@ fn data_is_replaced_only_with_consent_and_is_kept_for_a_day() {
     let now = swarm.transfer(SHOP, Transfer::Import(over(DATA))).unwrap().batch.at;
     let (_, status) = swarm.data();
     assert_eq!(status.home, Home::Node { node: id("n1"), epoch: 2, origin: Some(Origin::SetAside(staged().key())) });
-    assert_eq!(status.spent, [SpentCopy::for_a_day(id("n1"), &marker(1), now)]);
+    assert_eq!(status.spent, [SpentCopy { is_only_copy: true, ..SpentCopy::for_a_day(id("n1"), &marker(1), now) }]);
 }
 
 #[test]
@@ -74,7 +74,10 @@ fn a_kept_copy_leaves_the_home_alone() {
     let home = swarm.data().1.home;
     let now = swarm.transfer(SHOP, Transfer::KeepCopy { name: DATA.into() }).unwrap().batch.at;
     let (_, status) = swarm.data();
-    assert_eq!((status.home, status.spent), (home, vec![SpentCopy::for_a_day(id("n1"), &staged(), now)]));
+    assert_eq!(
+        (status.home, status.spent),
+        (home, vec![SpentCopy { is_only_copy: true, ..SpentCopy::for_a_day(id("n1"), &staged(), now) }])
+    );
 }
 
 #[test]

@@ -306,7 +306,7 @@ fn undo_refuses_the_source_of_a_move_also_when_its_day_has_been_extended() {
         let copy =
             SetAsideCopy { name: DATA.into(), since: moved_at, marker: Some(source.clone()), ..Default::default() };
         swarm.report("n2", |report| drop(report.set_aside.insert(source.key(), copy)));
-        let spent = SpentCopy { node: id("n2"), key: source.key(), kept_until: Some(moved_at.plus(SPENT_KEPT * days)) };
+        let spent = SpentCopy::new(id("n2"), source.key(), Some(moved_at.plus(SPENT_KEPT * days)));
         let status = VolumeStatus { moved_at: Some(moved_at), spent: vec![spent], ..swarm.data().1 };
         let moved = swarm.view().get::<Volume>(DATA).unwrap().with_status(status);
         swarm.change(swarm.view().put(moved));

@@ -21,6 +21,7 @@ fn marker() -> Marker {
 fn save(method: Method) -> Job {
     Job::Save {
         marker: marker(),
+        is_plain: false,
         method,
         details: Details::default(),
         commands: [].into(),
@@ -77,7 +78,8 @@ impl Host {
     fn new(jobs: impl IntoIterator<Item = (&'static str, Job)>) -> Self {
         let ordered = |job| JobOrder { job, password: Credential::new("password"), may_begin: true };
         let jobs = jobs.into_iter().map(|(volume, job)| (volume.to_owned(), ordered(job))).collect();
-        let order = RunOrder { target: Target::Folder("/backups".into()), stage: Stage::Preparing, jobs };
+        let order =
+            RunOrder { target: Target::Folder("/backups".into()), is_local: false, stage: Stage::Preparing, jobs };
         Self { jobs: Jobs::default(), orders: [(RUN.to_owned(), order)].into(), now: Duration::ZERO }
     }
 

@@ -304,6 +304,7 @@ impl Affected {
                             n.mesh_index,
                             weight,
                             n.status.state == NodeState::Down,
+                            n.status.host_answers,
                             n.manager.is_some(),
                         )
                     })

@@ -15,7 +15,7 @@ use skep_store::{Event, Object, SlotKey, View};
 
 use super::absences::Absences;
 use crate::fit::may_move;
-use crate::only_writer::{OnlyWriter, predecessors, starts_first};
+use crate::only_writer::{OnlyWriter, is_on_answering_host, predecessors, starts_first};
 
 /// Adds the guards of the tasks in `set`, and names those that may start beside an earlier task.
 pub(super) fn add_guards(view: &View, absences: Option<&Absences>, set: &mut AssignmentSet) {
@@ -97,6 +97,7 @@ fn predecessor(view: &View, absences: Option<&Absences>, service: &Service, task
             OnlyWriter::of(view, service, old).filter(|writer| !writer.is_shared && old.stop_after().is_none())?;
         let node = old.node_id.as_ref().filter(|_| old.node_id != task.node_id)?;
         let since = match (old.status.state, view.node(node)) {
+            _ if is_on_answering_host(view, old) => return Some(Predecessor::Stopping),
             (TaskState::Orphaned, None) => old.status.at,
             (state, _) if state.is_terminal() => return None,
             (_, Some(node)) if node.status.state == NodeState::Down => node.status.since,

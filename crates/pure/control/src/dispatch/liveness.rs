@@ -217,6 +217,12 @@ impl Liveness {
         self.nodes.get(node).is_some_and(|health| health.probe.is_some())
     }
 
+    /// Whether the node's host is there: its kernel answers, or its peers reach it. `None` until a probe has a result.
+    pub fn is_host_there(&self, node: &NodeId) -> Option<bool> {
+        let health = self.nodes.get(node)?;
+        Some(health.probe? != PortProbe::Unanswered || health.gossip == Some(None))
+    }
+
     /// Whether a worker of a large swarm may still be on its way to this leader. Managers come at once.
     pub fn is_searching(&self, view: &View, node: &Node, now: Timestamp) -> bool {
         let is_early = is_large(view) && node.manager.is_none() && now < self.end_of_search();

@@ -22,7 +22,7 @@ use skep_model::routing::load::LoadReport;
 use skep_model::worker::assignment::{AssignmentChange, AssignmentSet, TaskReport};
 use skep_model::worker::images::HostImages;
 use skep_model::{NodeId, Timestamp};
-use skep_store::{Change, Event, Object, View};
+use skep_store::{Change, Event, Format, Object, View};
 
 pub use self::confirm::Confirmation;
 use super::absences::Absences;
@@ -40,6 +40,8 @@ use crate::writer::Input;
 
 /// Longest time between two checks of the nodes.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
+/// Time between two probes of a host that answers although its node is down.
+const DOWN_PROBE_PERIOD: Duration = Duration::from_secs(1);
 /// In a large swarm the nodes are checked at this period, since finding the next one that is due costs as much.
 const LARGE_LOOK_PERIOD: Duration = Duration::from_millis(150);
 /// Time between two probes in a large swarm, once they have a result. A busy leader must not add to its load.
@@ -185,6 +187,8 @@ pub struct Sessions<S> {
     /// True if every node that can fail was heard in this term, and none has left since the last check. Then only an
     /// overdue heartbeat or a broken session calls for a check of all nodes.
     is_calm: bool,
+    /// True if a host answers although its node is down. Such a host is probed until it falls silent.
+    has_answering_hosts: bool,
 }
 
 impl<S: Clone + PartialEq> Sessions<S> {
@@ -214,6 +218,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             echoes: BTreeSet::new(),
             told_index: 0,
             is_calm: false,
+            has_answering_hosts: false,
             news: News { affected: Affected::Everybody, everywhere: true, ..News::default() },
         }
     }
@@ -429,7 +434,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
         }
         let silent = self.liveness.look_at(view, self.own.as_ref(), self.looked);
         let broken = self.broken.values().map(|at| at.plus(RECONNECT));
-        broken.chain(silent).fold(self.looked.plus(LOOK_PERIOD), Timestamp::min)
+        let period = if self.has_answering_hosts { DOWN_PROBE_PERIOD } else { LOOK_PERIOD };
+        broken.chain(silent).fold(self.looked.plus(period), Timestamp::min)
     }
 
     pub fn is_look_due(&mut self, view: &View, at: Duration) -> bool {
@@ -451,11 +457,16 @@ impl<S: Clone + PartialEq> Sessions<S> {
         if let Some(own) = self.own.as_ref().filter(|own| self.open.contains_key(*own)) {
             self.liveness.heard(own, live);
         }
-        if is_large(view) && self.is_calm && self.broken.is_empty() && self.liveness.overdue(live) == 0 {
+        let is_calm = self.is_calm && !self.has_answering_hosts && self.broken.is_empty();
+        if is_large(view) && is_calm && self.liveness.overdue(live) == 0 {
             return Due { changes: Vec::new(), ended: Vec::new(), missed: BTreeSet::new(), probes: Vec::new() };
         }
-        let is_given_up =
-            |node: &Node| is_large(view) && node.status.state == NodeState::Down && !self.open.contains_key(&node.id);
+        let is_given_up = |node: &Node| {
+            is_large(view)
+                && node.status.state == NodeState::Down
+                && !node.status.host_answers
+                && !self.open.contains_key(&node.id)
+        };
         self.liveness.retain(|id| view.node(id).is_some_and(|node| !is_given_up(node)));
         self.probed.retain(|id, _| view.node(id).is_some());
         self.departed.retain(|id, _| view.node(id).is_some());
@@ -489,6 +500,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
                 status.since = now;
                 if let Some(why) = self.departed.get(node_id) {
                     status.message.clone_from(why);
+                } else if view.format() >= Format::FIFTH {
+                    status.host_answers = self.liveness.is_host_there(node_id) == Some(true);
                 }
                 ended.extend(self.open.remove(node_id).map(|session| session.id));
                 self.liveness.forget(node_id);
@@ -507,7 +520,30 @@ impl<S: Clone + PartialEq> Sessions<S> {
             }
             may_return
         });
-        Due { changes, ended, missed, probes }
+        let mut due = Due { changes, ended, missed, probes };
+        self.watch_answering_hosts(view, &mut due, live, now);
+        due
+    }
+
+    /// Probes the hosts that answer although their nodes are down, and records when one has fallen silent. Until then
+    /// its only writers are not replaced (ADR 0022).
+    fn watch_answering_hosts(&mut self, view: &View, due: &mut Due<S>, live: Timestamp, now: Timestamp) {
+        // The view does not show this check's verdicts yet.
+        self.has_answering_hosts = due
+            .changes
+            .iter()
+            .any(|change| matches!(change, Change::SetNodeStatus { status, .. } if status.host_answers));
+        for node in view.nodes().filter(|node| node.status.host_answers && !self.open.contains_key(&node.id)) {
+            self.has_answering_hosts = true;
+            let was_asked = self.probed.get(&node.id).is_some_and(|at| live.since(*at) < DOWN_PROBE_PERIOD);
+            if self.liveness.is_host_there(&node.id) == Some(false) {
+                self.liveness.forget(&node.id);
+                due.changes.push(membership::fell_silent(node, now));
+            } else if let Some(address) = node.status.address.filter(|_| !was_asked) {
+                self.probed.insert(node.id.clone(), live);
+                due.probes.push((node.id.clone(), address));
+            }
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use super::words::{hostname, list, names, span};
 use super::{ServiceContext, finding};
 use crate::dispatch::can_tell_isolation;
 use crate::fit::may_move;
-use crate::only_writer::{OnlyWriter, own_storage, starts_first};
+use crate::only_writer::{OnlyWriter, is_on_answering_host, own_storage, starts_first};
 
 impl ServiceContext<'_> {
     /// Says why these wanted tasks stay on a node that is down.
@@ -24,7 +24,20 @@ impl ServiceContext<'_> {
         let delayed = tasks.iter().filter(|task| may_move(self.view, self.service, task));
         let writer =
             delayed.filter_map(|task| OnlyWriter::of(self.view, self.service, task)).find(|writer| writer.is_shared);
-        match writer.filter(|writer| down_for <= writer.delay) {
+        let is_answering = tasks.iter().any(|task| is_on_answering_host(self.view, task));
+        match writer.filter(|writer| is_answering || down_for <= writer.delay) {
+            Some(writer) if is_answering => finding(
+                Topic::Node,
+                format!(
+                    "{host} is down, but its machine still answers, so {names} may still write to its storage there. \
+                     It is not replaced meanwhile."
+                ),
+                format!(
+                    "Restart skep on {host} with `systemctl restart skep`. Or switch {host} off, and the task is \
+                     replaced {} later.",
+                    span(writer.delay)
+                ),
+            ),
             Some(writer) => finding(
                 Topic::Node,
                 format!(
@@ -121,8 +134,8 @@ impl ServiceContext<'_> {
         let outage = match OnlyWriter::of(self.view, self.service, task) {
             None => "If its host is away, it is replaced at once, and may still run there".to_owned(),
             Some(writer) if can_tell => format!(
-                "If its host is away for {}, it is replaced. A host that has lost all other nodes stops it before that; \
-                 one that still reaches some, or whose daemon hangs, does not",
+                "If its host is away for {}, it is replaced. A host that has lost all other nodes stops it before that, \
+                 unless its daemon hangs as well",
                 span(writer.delay)
             ),
             Some(writer) => format!(

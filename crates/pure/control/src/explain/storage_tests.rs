@@ -44,7 +44,7 @@ fn two_writers_are_named_beforehand_with_the_label_that_rules_them_out() {
     assert!(
         told.starts_with("db.1 writes to /mnt/nfs/db, which other hosts may reach too. If its host is away for 30")
     );
-    assert!(told.contains("whose daemon hangs") && told.contains("--label-add skep.stop-after=30s db"), "{told}");
+    assert!(told.contains("unless its daemon hangs") && told.contains("--label-add skep.stop-after=30s db"), "{told}");
     world.apply(["n2", "n3"].map(|name| Change::SetNodeRole { node_id: node_id(name), role: Role::Manager }).into());
     assert!(risks(&world).contains("cannot tell a cut from the loss of the managers"));
 

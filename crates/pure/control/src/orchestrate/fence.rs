@@ -2,8 +2,8 @@
 //! `skep.stop-after`, or is the only writer of shared storage ([`OnlyWriter`]).
 //!
 //! While the old task's node is up, the next task waits for the report that the old task has ended. Once that node is
-//! down or removed, the next task waits for a grace period, the failover delay. With `stop-after`, the next task also
-//! waits until the old task must have stopped.
+//! removed, or is down and its host no longer answers, the next task waits for a grace period, the failover delay. With
+//! `stop-after`, the next task also waits until the old task must have stopped.
 //!
 //! Why `stop-after` rules out two tasks at once:
 //!
@@ -25,7 +25,7 @@ use skep_model::services::task::{Task, TaskSpec, TaskState};
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 
-use crate::only_writer::{OnlyWriter, killed_within, predecessors};
+use crate::only_writer::{OnlyWriter, is_on_answering_host, killed_within, predecessors};
 use crate::plan::Plan;
 use crate::volumes::has_home_elsewhere;
 
@@ -66,6 +66,7 @@ fn ends_at(plan: &Plan, task: &Task, writer: impl FnOnce() -> Option<OnlyWriter>
     let view = plan.view();
     let node = view.node(task.node_id.as_ref()?);
     match (task.status.state, node) {
+        _ if is_on_answering_host(view, task) => Some(NEVER),
         // Its node was removed, or had been down for long, when this was recorded.
         (TaskState::Orphaned, _) => Some(surely(task.status.at)),
         (_, Some(node)) if node.status.state == NodeState::Down => Some(surely(node.status.since)),

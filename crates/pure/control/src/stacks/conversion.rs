@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
-use skep_model::data::backup::{Restoration, Snapshot};
+use skep_model::data::backup::{ReleaseBackup, Restoration};
 use skep_model::deploys::stack::{Condition, Conversion, Failure, Revision};
 use skep_store::View;
 
@@ -59,14 +59,15 @@ pub(super) fn close(
 pub(super) fn restorations(
     view: &View,
     conversions: &BTreeMap<String, Conversion>,
-    snapshots: &BTreeMap<String, Snapshot>,
+    backup: &ReleaseBackup,
 ) -> Result<BTreeMap<String, Restoration>, String> {
     let of_volume = |(name, conversion): (&String, &Conversion)| {
-        let dump = snapshots.get(name).filter(|snapshot| snapshot.is_dump());
+        let dump = backup.snapshots.get(name).filter(|snapshot| snapshot.is_dump());
         let dump = dump.ok_or_else(|| format!("{} did not run for its dump; try again", conversion.offline.name))?;
         let folder = view.protection(name).and_then(|policy| policy.folder.clone());
         let loader = Some(Box::new(conversion.loader.clone()));
-        Ok((name.clone(), Restoration { folder, loader, ..Restoration::new(name, dump.clone()) }))
+        let kept_on = backup.nodes.get(name).cloned();
+        Ok((name.clone(), Restoration { folder, loader, kept_on, ..Restoration::new(name, dump.clone()) }))
     };
     conversions.iter().map(of_volume).collect()
 }

@@ -1,16 +1,18 @@
 //! The steps of a deploy that concern volumes (ADR 0043).
 //!
-//! A deploy that can change the data in volumes first makes a backup. A rollback that is asked to bring back the old
-//! data runs a restore.
+//! A deploy that can change the data in volumes first makes a backup, or local snapshots if the swarm has no target
+//! (ADR 0064). A rollback that is asked to bring back the old data runs a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::data::backup::{BackupRun, JobResult, ReleaseBackup, TargetSlot, Work};
+use skep_access::LocalSnapshots;
+use skep_model::data::backup::{BackupRun, JobResult, ReleaseBackup, Restoration, TargetSlot, Work};
+use skep_model::data::volume::Volume;
 use skep_model::deploys::stack::{DataStep, Failure, Phase, Revision, Rollout, Stack, StackStatus};
 use skep_model::id::base36_25;
-use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::resource::Resource;
 use skep_model::services::task::TaskState;
-use skep_store::{Change, View};
+use skep_store::{Change, Format, View};
 
 use super::lookup::service_of;
 use super::{Next, conversion, enter};
@@ -29,13 +31,8 @@ pub(super) fn begin(
 ) -> Option<Next> {
     let (run, phase): (_, fn(String) -> Phase) = match &wanted.data_step {
         DataStep::Skip => return None,
-        DataStep::Restore(volumes) => {
-            (BackupRun::new(Work::Restore { volumes: volumes.clone(), node: None }, true), Phase::Restoring)
-        }
-        DataStep::BackUp => {
-            let work = Work::Backup(volumes_at_risk(view, wanted)?);
-            (BackupRun { is_extra: true, ..BackupRun::new(work, true) }, Phase::BackingUp)
-        }
+        DataStep::Restore(volumes) => (restore_of(volumes.clone()), Phase::Restoring),
+        DataStep::BackUp => (backup_of(view, volumes_at_risk(view, wanted)?), Phase::BackingUp),
         DataStep::Convert(conversions) => {
             if rollout.phase != Phase::Closing {
                 *rollout = enter(wanted.number, Phase::Closing, plan.now());
@@ -43,12 +40,30 @@ pub(super) fn begin(
             if let Some(next) = conversion::close(plan, view, wanted, conversions, rollout.since, ids) {
                 return Some(next);
             }
-            let mut names = protected_volumes(view, &wanted.stack);
+            let mut names = volumes_to_save(view, &wanted.stack);
             names.extend(conversions.keys().cloned());
-            (BackupRun { is_extra: true, ..BackupRun::new(Work::Backup(names), true) }, Phase::BackingUp)
+            (backup_of(view, names), Phase::BackingUp)
         }
     };
     start(plan, view, run, phase, rollout, ids)
+}
+
+fn has_target(view: &View) -> bool {
+    view.backup_target(TargetSlot::First).is_some()
+}
+
+fn volumes_to_save(view: &View, stack: &str) -> BTreeSet<String> {
+    if has_target(view) { protected_volumes(view, stack) } else { LocalSnapshots::of(view, stack).taken }
+}
+
+fn backup_of(view: &View, names: BTreeSet<String>) -> BackupRun {
+    let is_local = !has_target(view) && view.format() >= Format::FIFTH;
+    BackupRun { is_extra: true, is_local, ..BackupRun::new(Work::Backup(names), true) }
+}
+
+fn restore_of(volumes: BTreeMap<String, Restoration>) -> BackupRun {
+    let is_local = volumes.values().any(|source| source.kept_on.is_some());
+    BackupRun { is_local, ..BackupRun::new(Work::Restore { volumes, node: None }, true) }
 }
 
 fn start(
@@ -66,12 +81,14 @@ fn start(
 }
 
 fn volumes_at_risk(view: &View, wanted: &Revision) -> Option<BTreeSet<String>> {
-    view.backup_target(TargetSlot::First).filter(|_| view.has_full_backups() && !view.is_rehearsal())?;
+    if !view.has_full_backups() || view.is_rehearsal() {
+        return None;
+    }
     let before_down = |name: &str| Some(&view.last_good(&wanted.stack)?.content.services.get(name)?.spec);
     wanted
         .content
         .data_changer(|name| service_of(view, &wanted.stack, name).map(|live| &live.spec).or(before_down(name)))?;
-    Some(protected_volumes(view, &wanted.stack)).filter(|names| !names.is_empty())
+    Some(volumes_to_save(view, &wanted.stack)).filter(|names| !names.is_empty())
 }
 
 /// Returns `None` once every volume has its result. The deploy does not wait for the swarm's state and images.
@@ -113,16 +130,29 @@ pub(super) fn follow(
         return None;
     }
     let key = Revision::key(&wanted.stack, wanted.number);
-    let release = ReleaseBackup { target_since: run.status.target_since, snapshots: snapshots.clone() };
-    let owner = Owner::Resource(ResourceKey::of::<Revision>(&key));
-    plan.push(view.put(Resource::new(&key, release).owned_by(Some(owner))));
+    let home = |name: &String| Some((name.clone(), view.get::<Volume>(name)?.status.home.node()?.clone()));
+    let nodes = if run.spec.is_local { snapshots.keys().filter_map(home).collect() } else { BTreeMap::new() };
+    let release = ReleaseBackup { target_since: run.status.target_since, snapshots, nodes };
+    plan.push(view.put_release_backup(&key, release.clone()));
+    drop_old_snapshots(plan, view, wanted);
     let DataStep::Convert(conversions) = &wanted.data_step else { return None };
-    match conversion::restorations(view, conversions, &snapshots) {
-        Ok(volumes) => {
-            let run = BackupRun::new(Work::Restore { volumes, node: None }, true);
-            start(plan, view, run, Phase::Restoring, rollout, ids)
-        }
+    match conversion::restorations(view, conversions, &release) {
+        Ok(volumes) => start(plan, view, restore_of(volumes), Phase::Restoring, rollout, ids),
         Err(reason) => fail(reason),
+    }
+}
+
+/// Gives up the stack's local snapshots, except those of the two newest backups, and those that lead back to the last
+/// good revision. An empty record stays, because it shows that its deploy got past the backup.
+fn drop_old_snapshots(plan: &mut Plan, view: &View, newest: &Revision) {
+    let way_back = view.last_good(&newest.stack).and_then(|good| skep_access::revision_with_backup_of(view, good));
+    let earlier = view.revisions(&newest.stack).into_iter().rev().filter(|it| it.number < newest.number);
+    let backups =
+        earlier.filter_map(|it| Some((it.number, view.get::<ReleaseBackup>(&Revision::key(&it.stack, it.number))?)));
+    for (number, backup) in backups.skip(1) {
+        if backup.spec.is_local() && Some(number) != way_back {
+            plan.push(view.put_release_backup(backup.name, ReleaseBackup::default()));
+        }
     }
 }
 

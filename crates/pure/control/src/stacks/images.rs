@@ -25,6 +25,7 @@ use skep_model::deploys::automation::images::{ImageStage, ImageWatch};
 use skep_model::deploys::stack::{Phase, Revision, Stack};
 use skep_model::nodes::node::Node;
 use skep_model::resource::{Owner, Resource};
+use skep_model::services::task::Task;
 use skep_model::worker::images::{HostImages, ImageOrder, pin_of};
 use skep_store::{Change, Event, Object, View};
 
@@ -103,6 +104,16 @@ pub fn unpublished_image_of_tasks<'a>(view: &'a View, name: &str) -> Option<&'a 
     let reported = users
         .filter_map(|task| Some((task.meta.created_at, task.status.container.as_ref()?.unpublished_image.as_ref()?)));
     reported.max().map(|(_, id)| id.as_str())
+}
+
+/// The same for the containers of pods, which do not say whether a registry has their image.
+pub fn image_of_pods<'a>(view: &'a View, name: &str) -> Option<&'a str> {
+    let of_task = |task: &'a Arc<Task>| {
+        let reports = task.spec.containers().zip(task.status.pod.iter().flat_map(|pod| &pod.containers));
+        let own = reports.filter(|(container, report)| container.image == name && !report.image_id.is_empty());
+        own.map(|(_, report)| (task.meta.created_at, report.image_id.as_str())).next()
+    };
+    view.tasks().filter(|task| task.is_live()).filter_map(of_task).max().map(|(_, id)| id)
 }
 
 /// The orders of all nodes, from one view.

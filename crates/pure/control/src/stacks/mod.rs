@@ -48,7 +48,7 @@ pub(crate) use self::dependencies::{SILENT_START, dependencies_ready_at, may_try
 pub use self::dependencies::{is_forgiven, used_services};
 pub use self::health::{is_healthy, stopping_tasks};
 use self::images::Readiness;
-pub use self::images::{ImageOrders, images_in_use, kept_images, unpublished_image_of_tasks};
+pub use self::images::{ImageOrders, image_of_pods, images_in_use, kept_images, unpublished_image_of_tasks};
 pub(crate) use self::lookup::{
     has_good_revision, in_order, is_deployed, is_going_back, is_rolling_out, rollout_of, service_of, stack_of,
 };

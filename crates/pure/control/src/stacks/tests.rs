@@ -401,7 +401,14 @@ fn ten_revisions_and_the_last_good_one_are_kept_until_the_stack_is_removed() {
 fn no_number_of_failed_deploys_ends_the_way_back_to_the_backup_of_the_last_good_revision() {
     let mut world = world();
     let (target, key) = (Target::Folder("/backups".to_owned()), RecoveryKey::new([7; 32]));
-    let target = BackupTarget { target, key, schedule: None, retention: Retention::USUAL, was_empty: false };
+    let target = BackupTarget {
+        target,
+        key,
+        schedule: None,
+        retention: Retention::USUAL,
+        was_empty: false,
+        is_schedule_off: false,
+    };
     world.apply(vec![world.view().put(Resource::new(ONLY, target))]);
     world.deploy(shop("done", "api", "web"));
     world.deploy(shop("done:2", "crash", "web"));

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use skep_model::admin::settings::Settings;
-use skep_model::nodes::node::{Availability, LEFT_THE_SWARM};
+use skep_model::nodes::node::{Availability, LEFT_THE_SWARM, NodeStatus};
 use skep_model::resource::{ONLY, Resource};
 use skep_model::services::service::{Mode, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState};
 use skep_model::services::task::{Mount, MountKind, Placement, Task, TaskState};
@@ -372,4 +372,17 @@ fn a_later_task_does_not_wait_again_for_a_node_that_stays_away() {
     world.pass(secs(120));
     world.update(&db, |spec| spec.task.force_update += 1);
     assert_eq!(seconds_until_replaced(&mut world, &second), 0);
+}
+
+#[test]
+fn an_only_writer_is_not_replaced_while_its_host_answers_and_the_delay_begins_with_its_silence() {
+    let (mut world, _, old) = swarm_with(shared);
+    let node_id = node_of(&old);
+    world.cut_off(node_id.as_str());
+    let status = NodeStatus { host_answers: true, ..world.view().node(&node_id).unwrap().status.clone() };
+    world.apply(vec![Change::SetNodeStatus { node_id: node_id.clone(), status }]);
+    world.pass(secs(48 * 3600));
+    assert!(successor(&world, &old).is_none_or(|new| new.status.state < TaskState::Starting));
+    world.apply(vec![membership::fell_silent(world.view().node(&node_id).unwrap(), world.now)]);
+    assert_eq!(seconds_until_replaced(&mut world, &old), 30);
 }

@@ -79,7 +79,8 @@ fn follow_home(view: &View, record: &mut Record) {
     }
 }
 
-/// Has spent copies removed when their time is over, but never while the home's data is out of reach.
+/// Has spent copies removed when their time is over, but never while the home's data is out of reach. An only copy
+/// waits for its backup, unless the volume's backups are off.
 pub(super) fn expire(plan: &mut Plan, record: &mut Record) {
     let (view, now) = (plan.view().clone(), plan.now());
     // Corrects deadlines that a wrong clock wrote, or that passed unseen. They are stored, so a restart of the leader
@@ -92,7 +93,8 @@ pub(super) fn expire(plan: &mut Plan, record: &mut Record) {
         }
     }
     if record.home().is_none() || record.is_at_hand(&view) {
-        for copy in &mut record.status.spent {
+        let is_off = view.protection(&record.name).is_some_and(|policy| policy.off.is_some());
+        for copy in record.status.spent.iter_mut().filter(|copy| is_off || !copy.is_only_copy) {
             copy.kept_until.take_if(|until| *until <= now);
         }
     }

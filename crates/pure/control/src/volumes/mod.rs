@@ -183,7 +183,9 @@ pub(crate) fn record_report(view: &View, node: &NodeId, mut volumes: HostVolumes
     view.node(node)?;
     volumes.list_block_copies_set_aside();
     if view.format() < Format::FIFTH {
-        volumes.tests_databases = false;
+        volumes.knows_new_jobs = false;
+        volumes.room_bytes = None;
+        volumes.volumes.values_mut().for_each(|volume| volume.plain = None);
         volumes.jobs.values_mut().flat_map(|jobs| jobs.values_mut()).for_each(JobState::reduce_to_fourth_format);
     }
     if view.format() < Format::THIRD {

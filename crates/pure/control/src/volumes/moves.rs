@@ -97,7 +97,7 @@ pub(super) fn cancel(volume: &mut Record) -> Option<Move> {
     let moving = volume.status.moving.take()?;
     if moving.is_finishing() {
         let key = volume.spec.marker(moving.epoch).key();
-        volume.status.spent.push(SpentCopy { node: moving.to.clone(), key, kept_until: Some(SpentCopy::AT_ONCE) });
+        volume.status.spent.push(SpentCopy::new(moving.to.clone(), key, Some(SpentCopy::AT_ONCE)));
     }
     Some(moving)
 }

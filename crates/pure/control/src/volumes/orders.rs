@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::data::backup::BackupRun;
+use skep_model::data::backup::{BackupRun, ReleaseBackup};
 use skep_model::data::volume::{
     Grant, Home, HostVolumes, ImagePull, Marker, OrderKind, Origin, Standby, StandbyGrant, Volume, VolumeOrder,
     VolumeStatus,
@@ -53,6 +53,7 @@ impl<'a> Orders<'a> {
 
     fn add_orders(&self, node: &NodeId, set: &mut AssignmentSet) {
         let view = self.view;
+        job_orders::add_kept_snapshots(view, node, set);
         let Some(report) = report(view, node) else { return };
         set.searches = search::questions(view);
         let marked = report.volumes.iter().filter(|(_, volume)| volume.marker.is_some()).map(|(name, _)| name);
@@ -222,6 +223,9 @@ pub(crate) fn nodes_concerned(resource: &Resource) -> Vec<NodeId> {
     }
     if let Some(run) = resource.of_kind::<BackupRun>() {
         return run.status.parts.values().map(|part| part.node.clone()).collect();
+    }
+    if let Some(release) = resource.of_kind::<ReleaseBackup>() {
+        return release.spec.nodes.values().cloned().collect();
     }
     let Some(Stored { status, .. }) = resource.of_kind::<Volume>() else { return Vec::new() };
     nodes_with_an_order(status).chain(status.spent.iter().map(|copy| &copy.node)).cloned().collect()

@@ -14,7 +14,7 @@ use skep_model::services::service::Service;
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Format, View};
 
-use super::record::Record;
+use super::record::{Record, reports};
 use super::uses::{Group, Uses};
 use crate::plan::Plan;
 
@@ -89,9 +89,16 @@ pub(super) fn remember(plan: &mut Plan, uses: &Uses) {
     let has_target = view.backup_target(TargetSlot::First).is_some();
     for name in view.all::<Volume>().map(|volume| volume.name).filter(|_| view.has_full_backups()) {
         let (Some(new), stored) = (protection(&view, uses, name), view.protection(name)) else { continue };
-        if stored.map_or(has_target || new != Protection::default(), |stored| *stored != new) {
+        let lacks_owner = view.get::<Protection>(name).is_some_and(|policy| policy.owner.is_none());
+        if stored.map_or(has_target || new != Protection::default(), |stored| *stored != new || lacks_owner) {
             plan.push(view.protect(name, new));
         }
+    }
+    // The policy of a volume without a record must not pass to a later volume of that name.
+    let is_gone = |name: &&str| reports(&view).all(|(_, report)| !report.volumes.contains_key(*name));
+    let ownerless = view.all::<Protection>().filter(|policy| policy.owner.is_none()).map(|policy| policy.name);
+    for removal in ownerless.filter(is_gone).filter_map(|name| view.delete::<Protection>(name)) {
+        plan.push(removal);
     }
 }
 

@@ -7,6 +7,7 @@ mod disks;
 mod folders;
 mod homes;
 mod moves;
+mod plain_copies;
 mod removals;
 mod restores;
 mod search;

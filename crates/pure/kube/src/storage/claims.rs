@@ -87,9 +87,9 @@ impl Kind for Claims {
         status.forget();
         if !outlives_claim {
             status.spent.clone_from(&volume.status.spent);
-            status.spent.extend(volume.status.data_as_spent(volume.spec, write.now));
+            status.spent.extend(view.given_up_copies(volume.spec, volume.status, write.now));
         }
-        let period = if *outlives_claim { "until an admin deletes it" } else { "for a day" };
+        let period = if *outlives_claim { "until an admin deletes it" } else { "for a day, and until a backup has it" };
         write.warn(format!(
             "the data of the claim {} is kept {period}: `skep volume undo {name}` brings it back",
             object.name()

@@ -30,7 +30,7 @@ pub use self::history::{BackupFailure, BackupHistory, DatabaseTests, TEST_PERIOD
 pub use self::key::{Credential, RecoveryKey};
 pub use self::key_change::{KeyChangeStep, RecoveryKeyChange};
 pub use self::lineage::{Lineage, dependable};
-pub use self::order::{JobOrder, RunOrder};
+pub use self::order::{JobOrder, KeptSnapshots, RunOrder};
 pub use self::policy::{Method, Policy};
 pub use self::protection::{Off, Protection};
 pub use self::recovery::{Recovery, RecoveryStep, StepState};
@@ -54,6 +54,12 @@ pub const IMAGES: &str = "_images";
 pub const ASIDE_PREFIX: &str = ".skep-aside-";
 /// Name of the file in a snapshot of [`SWARM_STATE`]. It is sealed with the repository's password as its passphrase.
 pub const SWARM_STATE_FILE: &str = "swarm.backup";
+/// The schedule of a swarm's first target, unless its owner names one.
+pub const USUAL_SCHEDULE: &str = "@daily";
+/// Password of the repositories of local snapshots. They lie beside the volumes, and only a folder's mode guards both.
+pub const LOCAL_PASSWORD: &str = "local snapshots of skep have no secret password";
+/// Stands between a volume's name and a host's, in the name of the repository of that host's own copy.
+const ON_HOST: char = '@';
 
 /// A place of the swarm's backups. [`TargetSlot`] names the resource. The first one's schedule and retention count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +74,9 @@ pub struct BackupTarget {
     /// swarm's own first backup waits for its due time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_empty: bool,
+    /// True if the owner has switched the schedule off. A target of release 0.4.0 may lack one by oversight.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_schedule_off: bool,
 }
 
 /// Names a repository's content in a sentence.
@@ -77,4 +86,20 @@ pub fn subject(name: &str) -> &str {
         IMAGES => "the images",
         volume => volume,
     }
+}
+
+/// Names the repository of one host's own copy of a volume, as `cache@web1`.
+pub fn name_on_host(volume: &str, hostname: &str) -> String {
+    let host = hostname.replace(|it: char| !it.is_ascii_alphanumeric() && !"._-".contains(it), "-");
+    format!("{volume}{ON_HOST}{host}")
+}
+
+/// Returns the name of the volume whose backups a repository has.
+pub fn volume_of(repository: &str) -> &str {
+    repository.split_once(ON_HOST).map_or(repository, |(volume, _)| volume)
+}
+
+/// Whether the name is that of a volume, or of a host's own copy of one.
+pub fn is_backup_name(name: &str) -> bool {
+    crate::names::is_volume_name(&name.replacen(ON_HOST, "-", 1))
 }

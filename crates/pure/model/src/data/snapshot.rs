@@ -75,6 +75,9 @@ pub struct Details {
     /// The paths from the volume's root that it lacks on purpose.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub excluded: BTreeSet<String>,
+    /// True if it has data that a restore or a removal had set aside. A restore takes it only by its id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_set_aside: bool,
     /// True if the target is on the disk that has the data. Only the swarm stores this, not the target.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_on_own_disk: bool,

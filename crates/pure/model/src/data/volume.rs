@@ -24,7 +24,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::host::{
-    Arrival, ArrivalState, ComposeFolder, HostVolumes, LocalVolume, MAX_REPORTED, ReplacedFiles, SetAsideCopy,
+    Arrival, ArrivalState, ComposeFolder, HostVolumes, LocalVolume, MAX_REPORTED, PlainVolume, ReplacedFiles,
+    SetAsideCopy,
 };
 pub use self::image_pull::ImagePull;
 pub use self::order::{Grant, OrderKind, VolumeOrder};
@@ -182,15 +183,22 @@ pub struct SpentCopy {
     pub key: String,
     /// End of the time for which it is kept. `None` if it is to be removed now.
     pub kept_until: Option<Timestamp>,
+    /// True if no other copy has its data. Then it outlasts its time until a backup has it (ADR 0064).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_only_copy: bool,
 }
 
 impl SpentCopy {
     /// The `kept_until` of a copy that is of no use. It goes as soon as the home has the data.
     pub const AT_ONCE: Timestamp = Timestamp::ZERO;
 
-    /// A copy whose data is elsewhere, or was replaced on purpose.
+    /// A copy whose data is elsewhere, too.
+    pub fn new(node: NodeId, key: String, kept_until: Option<Timestamp>) -> Self {
+        Self { node, key, kept_until, is_only_copy: false }
+    }
+
     pub fn for_a_day(node: NodeId, marker: &Marker, now: Timestamp) -> Self {
-        Self { node, key: marker.key(), kept_until: Some(now.plus(SPENT_KEPT)) }
+        Self::new(node, marker.key(), Some(now.plus(SPENT_KEPT)))
     }
 
     /// Keeps it for a day from `now`, unless it is being removed.
@@ -274,7 +282,7 @@ impl VolumeStatus {
         lost.map_or(copy.since, |lost| lost.down_since.min(copy.since))
     }
 
-    /// Returns the home's copy and the standby's, to be kept for a day when a command replaces or gives up the data.
+    /// Returns the home's copy and the standby's, to be kept for a day.
     pub fn data_as_spent(&self, spec: &Volume, now: Timestamp) -> Vec<SpentCopy> {
         let Home::Node { node, epoch, .. } = &self.home else { return Vec::new() };
         let standby = self.standby.iter().map(|standby| (&standby.node, standby.epoch));
@@ -287,7 +295,7 @@ impl VolumeStatus {
     pub fn block_copies_as_spent(&self, now: Timestamp) -> Vec<SpentCopy> {
         let kept_until = Some(now.plus(SPENT_KEPT));
         let sides = self.replication.pair.iter().flat_map(|pair| pair.sides());
-        sides.map(|side| SpentCopy { node: side.node.clone(), key: side.key.clone(), kept_until }).collect()
+        sides.map(|side| SpentCopy::new(side.node.clone(), side.key.clone(), kept_until)).collect()
     }
 
     /// Whether its tasks are stopped for the last round of a move or a conversion.
@@ -298,6 +306,6 @@ impl VolumeStatus {
     /// Has `node` remove a copy that it has set aside.
     pub fn discard(&mut self, node: NodeId, key: String) {
         self.spent.retain(|copy| copy.node != node || copy.key != key);
-        self.spent.push(SpentCopy { node, key, kept_until: None });
+        self.spent.push(SpentCopy::new(node, key, None));
     }
 }

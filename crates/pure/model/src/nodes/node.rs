@@ -121,6 +121,10 @@ pub struct NodeStatus {
     pub address: Option<IpAddr>,
     /// Time of the last change of `state`. Tasks of a node that has been down for too long are orphaned.
     pub since: Timestamp,
+    /// True for a node that is down while its host still answers on the network, so that its containers may well run.
+    /// When that ends, `since` begins anew.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub host_answers: bool,
 }
 
 /// Message of a node that is down because of `docker swarm leave`.

@@ -61,7 +61,7 @@ pub struct ContainerReport {
     pub last_end: Option<RunEnd>,
     #[serde(rename = "lack", skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<WaitReason>,
-    /// Only the containers of Kubernetes pods report it.
+    /// A host of release 0.4.0 reports it only for Kubernetes' pods.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub image_id: String,
 }

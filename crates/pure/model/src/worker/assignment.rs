@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::containers::secret::{Config, Secret};
-use crate::data::backup::RunOrder;
+use crate::data::backup::{KeptSnapshots, RunOrder};
 use crate::data::volume::VolumeOrder;
 use crate::data::volume::occupancy::{HomeNotes, KnownHomes};
 use crate::data::volume::search::Searches;
@@ -88,6 +88,9 @@ pub struct AssignmentSet {
     pub homed: BTreeMap<TaskId, BTreeSet<String>>,
     /// Orders about backups and restores, by the run's name.
     pub runs: BTreeMap<String, RunOrder>,
+    /// The local snapshots that the host keeps, by the volume's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub snapshots: BTreeMap<String, KeptSnapshots>,
     /// Volumes and folders that waiting tasks need. The host reports whether it has files there.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub searches: Searches,
@@ -142,7 +145,7 @@ pub enum Predecessor {
     Ended,
     /// Its node has been down since this time. The new task waits for the guard's delay.
     Away(Timestamp),
-    /// Its node is up and will report its end. The new task waits for that.
+    /// Its node is up and will report its end, or its host still answers. The new task waits.
     Stopping,
 }
 
@@ -244,6 +247,8 @@ pub struct AssignmentKeys {
     pub volumes: Vec<String>,
     pub homed: Vec<TaskId>,
     pub runs: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub searches: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -347,6 +352,7 @@ macro_rules! each_table {
         $do!(volumes);
         $do!(homed);
         $do!(runs);
+        $do!(snapshots);
         $do!(searches);
         $do!(settings);
         $do!(images);

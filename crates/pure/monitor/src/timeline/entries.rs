@@ -171,7 +171,7 @@ pub fn of_change(view: &View, event: &Event) -> Vec<TimelineEntry> {
             {
                 let is_try = matches!(new.spec.purpose, CopyPurpose::Release(_));
                 let kind = if is_try { EntryKind::Deploy } else { EntryKind::Backup };
-                Vec::from_iter(sealed_copies::result(&new).map(|news| made(kind, &new.spec.production, news)))
+                Vec::from_iter(sealed_copies::result(view, &new).map(|news| made(kind, &new.spec.production, news)))
             } else if let Some((old, new)) = versions::<BackupRun>(old, new)
                 && new.status.stage.has_ended()
                 && old.is_none_or(|old| !old.status.stage.has_ended())
@@ -265,7 +265,9 @@ fn of_volume(view: &View, old: &Stored<'_, Volume>, new: &Stored<'_, Volume>) ->
 
 fn of_run<'a>(run: &'a Stored<'_, BackupRun>) -> impl Iterator<Item = (&'a String, (Tone, String))> {
     let work = match run.spec.work {
+        Work::Backup(_) if run.spec.is_local => "local snapshot",
         Work::Backup(_) => "backup",
+        Work::SaveSetAside(_) => "backup of the set-aside data",
         Work::Upkeep(_) => "test restore or removal of old snapshots",
         Work::DatabaseTest(_) => "test of the backup",
         _ => "restore",
@@ -278,6 +280,12 @@ fn of_run<'a>(run: &'a Stored<'_, BackupRun>) -> impl Iterator<Item = (&'a Strin
     let done =
         run.status.results.iter().filter(|(name, _)| *name != SWARM_STATE).filter_map(
             move |(name, result)| match result {
+                JobResult::Saved { .. } if run.spec.is_local => {
+                    Some((name, (Tone::Good, format!("{name} got a snapshot on its own disk"))))
+                }
+                JobResult::Saved { snapshot, .. } if snapshot.details.is_set_aside => {
+                    Some((name, (Tone::Good, format!("Set-aside data of {name} was backed up as {:.8}", snapshot.id))))
+                }
                 JobResult::Saved { snapshot, .. } => {
                     Some((name, (Tone::Good, format!("{name} was backed up{target} as {:.8}", snapshot.id))))
                 }

@@ -106,6 +106,10 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     // A container is sent only to the host that has reported it.
     ("RoutedService.container", Format(2)),
     ("RoutedService.routes", Format(2)),
+    // Only a host that has reported its room makes local snapshots.
+    ("AssignmentKeys.snapshots", Format::FIFTH),
+    ("AssignmentSet.snapshots", Format::FIFTH),
+    ("RunOrder.is_local", Format::FIFTH),
 ];
 
 /// Returns the names and shapes of everything that a program of this format writes.

@@ -49,7 +49,7 @@ pub(super) fn run_facts(record: &ContainerRecord) -> RunFacts {
         process,
         started_at: state.started_at,
         previous_started_at: state.previous_started_at,
-        image_id: if record.setup().is_some() { record.image_id.clone() } else { String::new() },
+        image_id: record.image_id.clone(),
         termination_message: state.termination_message.clone(),
     }
 }

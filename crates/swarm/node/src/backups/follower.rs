@@ -11,13 +11,14 @@ use std::time::Duration;
 use skep_agent::backups::{Event, Jobs, Orders, Step};
 use skep_engine::Engine;
 use skep_model::Timestamp;
-use skep_model::data::backup::{Job, JobState, RunOrder};
+use skep_model::data::backup::{Job, JobState, RunOrder, volume_of};
 use skep_model::error::sentence;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::commands::SharedCommands;
+use super::local::LocalSnapshots;
 use super::process::{Cue, Processes, Reporter};
 use super::work::Work;
 use crate::hostname::Hostname;
@@ -34,6 +35,7 @@ pub(super) struct Follower {
     engine: Engine,
     hostname: Hostname,
     turns: Arc<Semaphore>,
+    local: Arc<LocalSnapshots>,
     jobs: Jobs,
     commands: Arc<SharedCommands>,
     /// The jobs that have not ended, by run and volume.
@@ -46,13 +48,20 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(member: Arc<Member>, engine: Engine, hostname: Hostname, turns: Arc<Semaphore>) -> Self {
+    pub(super) fn new(
+        member: Arc<Member>,
+        engine: Engine,
+        hostname: Hostname,
+        turns: Arc<Semaphore>,
+        local: Arc<LocalSnapshots>,
+    ) -> Self {
         let (event_sender, events) = mpsc::unbounded_channel();
         Self {
             member,
             engine,
             hostname,
             turns,
+            local,
             jobs: Jobs::default(),
             commands: Arc::default(),
             running: BTreeMap::new(),
@@ -126,7 +135,7 @@ impl Follower {
                 };
                 let of_folders =
                     volumes.iter().filter_map(folder).flat_map(|folder| self.engine.names_of_folder(folder));
-                let volumes = of_folders.chain(volumes.clone()).collect();
+                let volumes = of_folders.chain(volumes.iter().map(|name| volume_of(name).to_owned())).collect();
                 let thaw = CancellationToken::new();
                 tokio::spawn(freeze(self.engine.clone(), volumes, max_pause, thaw.clone(), self.reporter(&run)));
                 self.freezes.insert(run, thaw.drop_guard());
@@ -151,18 +160,20 @@ impl Follower {
         let work = Work {
             processes: Processes {
                 engine: self.engine.clone(),
-                target: order.target.clone(),
+                target: if order.is_local { self.local.target(&volume) } else { order.target.clone() },
                 volume: volume.clone(),
                 turns: self.turns.clone(),
                 reporter: self.reporter(&run),
                 cancel: cancel.clone(),
-                is_urgent: matches!(ordered.job, Job::Restore { .. } | Job::RestorePath { .. } | Job::RestoreImages(_)),
+                is_urgent: order.is_local
+                    || matches!(ordered.job, Job::Restore { .. } | Job::RestorePath { .. } | Job::RestoreImages(_)),
             },
             member: Arc::downgrade(&self.member),
             engine: self.engine.clone(),
             hostname: self.hostname.get(),
             order: ordered.clone(),
             commands: self.commands.clone(),
+            local: order.is_local.then(|| self.local.clone()),
             moment,
         };
         // A cancelled job outlives the loop until its process has ended, so that its files are removed after that.

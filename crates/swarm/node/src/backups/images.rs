@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use skep_backup::{Action, Backup, Expiry, Outcome, Repository, Source};
-use skep_control::stacks::{images_in_use, unpublished_image_of_tasks};
+use skep_control::stacks::{image_of_pods, images_in_use, unpublished_image_of_tasks};
 use skep_image::{ImageId, ProgressSender};
 use skep_model::data::backup::{
     BackupTarget, Details, IMAGES, JobResult, RecoveryKey, Retention, SavedImage, Snapshot,
@@ -55,7 +55,10 @@ impl Work {
             let id = match pin.or_else(|| unpublished_image_of_tasks(view, name)) {
                 Some(id) => Ok(id.parse().ok()),
                 // The node that made the image may be gone. A copy that this host got from that node is then the image.
-                None => self.find_on_nodes(view, name).await.map(|id| id.or_else(|| store.borrowed(name))),
+                None => self.find_on_nodes(view, name).await.map(|id| {
+                    let of_name = id.or_else(|| store.borrowed(name))?;
+                    Some(image_of_pods(view, name).and_then(|id| id.parse().ok()).unwrap_or(of_name))
+                }),
             };
             let image = match id {
                 // A saved image stays in the backups until this host has a registry's image of that name.

@@ -7,19 +7,21 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use skep_agent::backups::Event;
 use skep_agent::spec::LABEL_SERVICE_ID;
 use skep_backup::{Action, Backup, Expiry, Outcome, Repository, Source};
 use skep_engine::container::{ContainerRecord, Status};
-use skep_model::ServiceId;
 use skep_model::data::backup::{
     BackupCommands, Details, Job, JobResult, Method, SWARM_STATE, SWARM_STATE_FILE, Snapshot, Target,
 };
 use skep_model::data::volume::Marker;
 use skep_model::error::sentence;
+use skep_model::{ServiceId, Timestamp};
 use skep_os::blocking;
 use tokio::sync::mpsc;
 
+use super::local::LocalSnapshots;
 use super::process::{CANCELLED, Cue, Failure, Input, UNEXPECTED};
 use super::restore::RestoreOrder;
 use super::work::{Result, Work};
@@ -27,11 +29,29 @@ use crate::backup::BackupKey;
 
 impl Work {
     pub(super) async fn run(self, mut cues: mpsc::UnboundedReceiver<Cue>) {
-        let result = match &self.order.job {
-            Job::Save { marker, method, details, commands, dump_bytes, had_files } => {
-                let save = Box::pin(self.save(marker, method, details, *dump_bytes, *had_files, &mut cues));
-                self.between(commands, self.while_readable(save)).await
+        let result = Box::pin(self.perform(&mut cues)).await;
+        self.report_end(result);
+    }
+
+    fn report_end(&self, result: Result<JobResult>) {
+        self.processes.reporter.send(Event::Ended(self.processes.volume.clone(), result));
+    }
+
+    async fn perform(&self, cues: &mut mpsc::UnboundedReceiver<Cue>) -> Result<JobResult> {
+        let _keeps_clean_ups_off = match &self.local {
+            Some(local) => Some(local.open(self.volume()).await?),
+            None => None,
+        };
+        match &self.order.job {
+            Job::Save { marker, is_plain, method, details, commands, dump_bytes, had_files } => {
+                if self.local.is_some() {
+                    self.processes.perform(Action::Init { repository: self.repository() }, Input::Nothing).await?;
+                }
+                let marker = (!is_plain).then_some(marker);
+                let save = Box::pin(self.save(marker, method, details, *dump_bytes, *had_files, cues));
+                self.between(commands, self.while_possible(save)).await
             }
+            Job::SaveSetAside { key, moment, details } => Box::pin(self.save_set_aside(key, *moment, details)).await,
             Job::SaveState { details } => Box::pin(self.save_state(details)).await,
             Job::Restore { snapshot, marker, labels, folder, spares_folder, load, private_files, .. } => {
                 let order = RestoreOrder {
@@ -55,18 +75,19 @@ impl Work {
                 let expiry = Expiry { retention: *retention, owner, keep, gives_up_broken: *gives_up_broken };
                 Box::pin(self.tidy(trial.as_deref(), expiry)).await
             }
-        };
-        self.processes.reporter.send(Event::Ended(self.volume().to_owned(), result));
+        }
     }
 
-    /// Cancels `save` if its replicated volume closes or stays frozen. That frees its turn and the run's other jobs at
-    /// once, although its process may be unable to end.
-    async fn while_readable(&self, mut save: impl Future<Output = Result<JobResult>> + Unpin) -> Result<JobResult> {
+    /// Cancels `save` if its replicated volume closes or stays frozen, or if it fills this host's disk. That frees its
+    /// turn and the run's other jobs at once, although its process may be unable to end.
+    async fn while_possible(&self, mut save: impl Future<Output = Result<JobResult>> + Unpin) -> Result<JobResult> {
+        let until_full = OptionFuture::from(self.local.as_deref().map(LocalSnapshots::until_full));
         let reason = tokio::select! {
             result = &mut save => return result,
             error = self.engine.volumes().until_unreadable(self.volume()) => sentence(&error),
+            Some(reason) = until_full => reason,
         };
-        self.processes.reporter.send(Event::Ended(self.volume().to_owned(), Err(reason.clone())));
+        self.report_end(Err(reason.clone()));
         self.processes.cancel.cancel();
         let _ = save.await;
         Err(reason)
@@ -100,7 +121,7 @@ impl Work {
 
     async fn save(
         &self,
-        marker: &Marker,
+        marker: Option<&Marker>,
         method: &Method,
         details: &Details,
         last_bytes: Option<u64>,
@@ -114,7 +135,13 @@ impl Work {
             None => self.mountpoint()?,
         };
         let is_file = tokio::fs::metadata(&folder).await.is_ok_and(|found| found.is_file());
-        let details = &Details { is_file, ..details.clone() };
+        let mut details = Details { is_file, ..details.clone() };
+        if marker.is_none() {
+            // The leader does not know them. Compose recognises the restored volume by them.
+            details.labels = self.engine.volumes().inspect(self.volume()).map_err(|error| sentence(&error))?.labels;
+            details.labels.retain(|key, _| !key.starts_with("skep.volume."));
+        }
+        let details = &details;
         let moment = self.moment;
         match method {
             Method::Paused { .. } => {
@@ -129,6 +156,17 @@ impl Work {
                 self.back_up(Source::Hook { file_name: file_name.clone(), moment }, details, input).await
             }
         }
+    }
+
+    async fn save_set_aside(&self, key: &str, moment: Timestamp, details: &Details) -> Result<JobResult> {
+        let files = match &details.folder {
+            Some(path) => self.host_folder(path).await?.files_of_copy(key),
+            None => Some(self.engine.volumes().set_aside_files(key).map_err(|error| sentence(&error))?),
+        };
+        // The removal of a volume that stands for a folder leaves the folder's files where they are.
+        let Some(folder) = files else { return Ok(JobResult::Tidied { kept: 0, removed: 0, is_append_only: false }) };
+        let details = Details { is_file: folder.is_file(), ..details.clone() };
+        self.back_up(Source::Live { folder, moment }, &details, Input::Nothing).await
     }
 
     async fn folder_to_save(&self, path: &str, had_files: bool) -> Result<PathBuf> {

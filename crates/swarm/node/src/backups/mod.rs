@@ -19,6 +19,7 @@ mod dump;
 mod follower;
 mod images;
 mod job;
+mod local;
 mod process;
 mod queries;
 mod restore;
@@ -30,6 +31,7 @@ use skep_engine::Engine;
 use tokio::sync::Semaphore;
 
 use self::follower::Follower;
+use self::local::LocalSnapshots;
 use self::queries::Queries;
 use crate::hostname::Hostname;
 use crate::member::Member;
@@ -41,17 +43,26 @@ pub(crate) struct Backups {
     engine: Engine,
     hostname: Hostname,
     turns: Arc<Semaphore>,
+    local: Arc<LocalSnapshots>,
     pub(crate) queries: Queries,
 }
 
 impl Backups {
     pub(crate) fn new(engine: Engine, hostname: Hostname) -> Self {
-        Self { queries: Queries::new(engine.clone()), engine, hostname, turns: Arc::new(Semaphore::new(TURNS)) }
+        let local = Arc::new(LocalSnapshots::new(engine.clone()));
+        Self { queries: Queries::new(engine.clone()), local, engine, hostname, turns: Arc::new(Semaphore::new(TURNS)) }
     }
 
     /// Carries out the member's orders until it stops, which cancels its jobs and ends their freezes.
     pub(crate) fn follow(&self, member: &Arc<Member>) {
-        let follower = Follower::new(member.clone(), self.engine.clone(), self.hostname.clone(), self.turns.clone());
+        let follower = Follower::new(
+            member.clone(),
+            self.engine.clone(),
+            self.hostname.clone(),
+            self.turns.clone(),
+            self.local.clone(),
+        );
+        member.spawn(Box::pin(self.local.clone().keep_listed(member.clone())));
         member.spawn(Box::pin(follower.run()));
     }
 }

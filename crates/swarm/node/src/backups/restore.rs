@@ -108,7 +108,7 @@ impl Work {
         snapshot: &str,
         path: &str,
     ) -> Result<JobResult> {
-        self.check_marker(marker)?;
+        self.check_marker(Some(marker))?;
         let scratch = self.scratch_folder().await?;
         let staged = match folder {
             Some(folder) => Some(self.stage(folder, self.processes.reporter.run.clone(), false).await?),
@@ -123,7 +123,7 @@ impl Work {
             Action::Extract { repository: self.repository(), snapshot, path: path.clone(), folder: restored.clone() };
         self.processes.perform(action, Input::Nothing).await?;
         self.engine.volumes().await_usable(self.volume()).await.map_err(|error| sentence(&error))?;
-        self.check_marker(marker)?;
+        self.check_marker(Some(marker))?;
         let suffix = format!("before-restore-{:.23}", crate::clock::now().to_string()).replace(':', "");
         blocking(move || {
             if let Some(OpenFile { path: file, program }) = open_file(&volume, &path) {

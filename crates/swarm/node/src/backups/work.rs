@@ -8,12 +8,13 @@ use skep_engine::Engine;
 use skep_engine::container::{ContainerRecord, ListOptions};
 use skep_engine::volume::{HostFolder, ScratchFolder};
 use skep_model::Timestamp;
-use skep_model::data::backup::{Details, Job, JobOrder, Target};
+use skep_model::data::backup::{Details, Job, JobOrder, Target, volume_of};
 use skep_model::data::volume::Marker;
 use skep_model::error::sentence;
 use skep_os::blocking;
 
 use super::commands::SharedCommands;
+use super::local::LocalSnapshots;
 use super::process::Processes;
 use crate::member::Member;
 
@@ -28,17 +29,22 @@ pub(super) struct Work {
     pub(super) hostname: String,
     pub(super) order: JobOrder,
     pub(super) commands: Arc<SharedCommands>,
+    /// Present if the job's target is this host's folder of local snapshots.
+    pub(super) local: Option<Arc<LocalSnapshots>>,
     /// Time of the snapshot, unless the backup is a paused one.
     pub(super) moment: Timestamp,
 }
 
 impl Work {
     pub(super) fn volume(&self) -> &str {
-        &self.processes.volume
+        volume_of(&self.processes.volume)
     }
 
     pub(super) fn repository(&self) -> Repository {
-        Repository { name: self.order.job.repository(self.volume()).to_owned(), password: self.order.password.clone() }
+        Repository {
+            name: self.order.job.repository(&self.processes.volume).to_owned(),
+            password: self.order.password.clone(),
+        }
     }
 
     pub(super) async fn scratch_folder(&self) -> Result<ScratchFolder> {
@@ -47,9 +53,9 @@ impl Work {
     }
 
     /// Keeps an empty or outdated copy from becoming the newest snapshot.
-    pub(super) fn check_marker(&self, marker: &Marker) -> Result<()> {
+    pub(super) fn check_marker(&self, marker: Option<&Marker>) -> Result<()> {
         let name = self.volume();
-        if self.engine.volumes().marker(name).as_ref() == Some(marker) {
+        if self.engine.volumes().marker(name).as_ref() == marker {
             return Ok(());
         }
         Err(format!(

@@ -21,7 +21,7 @@ use super::arrivals::Arrivals;
 use super::images::Images;
 use super::jobs::SurveyRequest;
 use super::orders::{FreshOrders, Orders};
-use super::sizes::{Measured, Sizes};
+use super::sizes::{self, Measured, Sizes};
 use super::standbys::Standbys;
 use super::steps::Steps;
 use super::{replication, report};
@@ -128,7 +128,12 @@ impl Keeper {
     async fn look(&mut self) -> Result<bool, VolumeError> {
         let store = self.store.clone();
         let expected = self.orders.iter().flat_map(Orders::keys).cloned().collect();
-        let disk = Arc::new(blocking(move || store.survey(&expected)).await?);
+        let reported = self.disk.as_ref().and_then(|disk| disk.room_bytes);
+        let survey = move || {
+            let room_bytes = Some(sizes::room(store.space(), reported));
+            store.survey(&expected).map(|disk| HostVolumes { room_bytes, ..disk })
+        };
+        let disk = Arc::new(blocking(survey).await?);
         self.sizes.follow(&disk, Instant::now());
         self.disk = Some(disk.clone());
         if let Some(orders) = &self.orders {
@@ -169,7 +174,7 @@ impl Keeper {
     fn publish(&self) {
         let Some(disk) = self.disk.as_deref() else { return };
         let mut new = HostVolumes { arriving: self.arrivals.states(), problems: self.steps.problems(), ..disk.clone() };
-        new.tests_databases = true;
+        new.knows_new_jobs = true;
         self.sizes.fill_in(&mut new);
         self.standbys.fill_in(&mut new);
         self.block_copies.borrow().fill_in(&mut new);

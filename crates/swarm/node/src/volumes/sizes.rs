@@ -1,4 +1,4 @@
-//! Measures the sizes of this host's swarm-managed volumes, and of the old copies of volumes that the host still keeps.
+//! Measures the sizes of this host's volumes, of the old copies that it still keeps, and of the room that is left.
 //!
 //! Sizes are measured rarely, because measuring reads every folder, and each new size is a write to the Raft log.
 
@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use skep_engine::volume::VolumeStore;
 use skep_model::data::volume::{HostVolumes, Marker, ReplacedFiles};
+use skep_model::nodes::disk::{Mark, Space};
 
 /// A new volume is measured after its task has started, which the walk would slow down.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
@@ -15,10 +16,18 @@ const SHORTEST_PERIOD: Duration = Duration::from_secs(60);
 const REST_FACTOR: u32 = 100;
 /// A size changes in the report if it differs by more than one part in this many.
 const TOLERANCE: u64 = 20;
+/// The same for the room.
+const ROOM_TOLERANCE: u64 = 10;
+
+/// Returns the room to report: the earlier figure, unless it has really changed.
+pub(super) fn room(space: Space, reported: Option<u64>) -> u64 {
+    let room = space.free.saturating_sub(space.bytes_at(Mark::Pressure));
+    reported.filter(|old| old.abs_diff(room) <= old / ROOM_TOLERANCE).unwrap_or(room)
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
-    Volume(String, Marker),
+    Volume(String, Option<Marker>),
     SetAside(String),
 }
 
@@ -55,10 +64,10 @@ impl Subject {
 impl Sizes {
     /// Adds the copies that are new on the disk, and drops those that are gone.
     pub(super) fn follow(&mut self, disk: &HostVolumes, now: Instant) {
-        let marked = disk.volumes.iter().filter_map(|(name, volume)| Some((name.clone(), volume.marker.clone()?)));
+        let local = disk.volumes.iter().filter(|(_, it)| it.marker.is_some() || (it.plain.is_some() && !it.is_empty));
         let set_aside = disk.set_aside.keys().cloned().map(Subject::SetAside);
         let subjects: BTreeSet<_> =
-            marked.map(|(name, marker)| Subject::Volume(name, marker)).chain(set_aside).collect();
+            local.map(|(name, volume)| Subject::Volume(name.clone(), volume.marker.clone())).chain(set_aside).collect();
         self.0.retain(|subject, _| subjects.contains(subject));
         for subject in subjects {
             self.0.entry(subject).or_insert(Size {

@@ -105,7 +105,7 @@ impl World {
     ) -> Result<JobResult, String> {
         let clock = self.hosts[host.0].clock(self.now);
         match &child.order.job {
-            Job::RestorePath { .. } | Job::RestoreImages(_) | Job::DatabaseTest(_) => {
+            Job::RestorePath { .. } | Job::RestoreImages(_) | Job::DatabaseTest(_) | Job::SaveSetAside { .. } => {
                 unreachable!("simulated hosts have no files or images to restore")
             }
             Job::Save { method: Method::Hook { service, .. }, .. }

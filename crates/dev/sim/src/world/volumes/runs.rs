@@ -20,7 +20,7 @@ impl World {
             let (detail, kind) = match run.spec.work {
                 Work::Backup(_) => (Detail::Story, "backup"),
                 Work::Restore { .. } | Work::RestorePath { .. } | Work::RestoreImages(_) => (Detail::Story, "restore"),
-                Work::Upkeep(_) | Work::DatabaseTest(_) => (Detail::Step, "upkeep"),
+                Work::Upkeep(_) | Work::DatabaseTest(_) | Work::SaveSetAside(_) => (Detail::Step, "upkeep"),
             };
             let subject = format!("the {kind} of {}", Vec::from_iter(run.spec.work.volumes()).join(", "));
             self.tell(Detail::Step, format!("run {}, {subject}: {:?}", run.name, run.status));

@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use skep_model::data::volume::mounts::is_homeless;
+use skep_model::data::volume::mounts::{FOLDER_LABEL, is_homeless};
 use skep_model::data::volume::{Marker, ReplacedFiles, SetAsideCopy};
 use skep_model::{Labels, Timestamp};
 use skep_os::locked;
@@ -247,10 +247,16 @@ impl VolumeStore {
         copy::size(&data).map_err(VolumeError::io("measure", data))
     }
 
-    /// Like [`Self::measure`], and finds the files that release 0.2.0 has replaced in the same walk.
+    /// Like [`Self::measure`], and finds the files that release 0.2.0 has replaced in the same walk. For a volume
+    /// that stands for a folder of the host, it measures that.
     pub fn examine(&self, name: &str) -> Result<(u64, ReplacedFiles)> {
         if self.is_replicated(name) {
             return Ok((self.measure_device(name)?, ReplacedFiles::default()));
+        }
+        if let Some(folder) = self.entry(name)?.saved.labels.get(FOLDER_LABEL) {
+            let bytes = fs::canonicalize(folder)
+                .and_then(|path| if path.is_dir() { copy::size(&path) } else { Ok(path.metadata()?.len()) });
+            return Ok((bytes.map_err(VolumeError::io("measure", folder))?, ReplacedFiles::default()));
         }
         let data = self.folder(name)?.join(DATA);
         let mut replaced = ReplacedFiles::default();
@@ -264,8 +270,13 @@ impl VolumeStore {
         Ok((bytes.map_err(VolumeError::io("measure", data))?, replaced))
     }
 
+    /// Returns the folder with the files of a copy that is set aside.
+    pub fn set_aside_files(&self, key: &str) -> Result<PathBuf> {
+        Ok(self.keyed(SET_ASIDE, key)?.join(DATA))
+    }
+
     pub fn measure_set_aside(&self, key: &str) -> Result<u64> {
-        let data = self.keyed(SET_ASIDE, key)?.join(DATA);
+        let data = self.set_aside_files(key)?;
         copy::size(&data).map_err(VolumeError::io("measure", data))
     }
 

@@ -63,6 +63,11 @@ impl HostFolder {
         self.copy(key).symlink_metadata().is_ok_and(|found| found.is_dir())
     }
 
+    /// Returns the path of a copy's files, if it has any.
+    pub fn files_of_copy(&self, key: &str) -> Option<PathBuf> {
+        Some(self.copy(key).join(DATA)).filter(|files| self.has_copy(key) && !files.is_symlink() && files.exists())
+    }
+
     /// Returns the path at which a copy's files belong. The caller creates it.
     pub fn prepare_copy(&self, key: &str) -> Result<PathBuf> {
         refuse_mount(mounts_in(&self.path)?.iter().find(|point| **point != self.path))?;

@@ -2,16 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::STACK_LABEL;
+use skep_model::data::backup::policy::{KEEP_LABEL, SCHEDULE_LABEL};
 use skep_model::data::volume::mounts::is_homeless;
-use skep_model::data::volume::{HostVolumes, LocalVolume};
+use skep_model::data::volume::{HostVolumes, LocalVolume, PlainVolume};
 use skep_model::names::is_volume_name;
+use skep_model::nodes::disk::Space;
+use skep_model::{COMPOSE_PROJECT_LABEL, Labels, STACK_LABEL};
 use skep_os::locked;
 use tokio::sync::watch;
 
 use super::markers::read_marker;
 use super::{Entry, VolumeStore};
+use crate::volume::types::Saved;
 use crate::volume::{Result, copy};
+
+/// Limit of a label's value in a report.
+const MAX_LABEL_CHARS: usize = 100;
 
 /// Returns the facts that the store has in memory. `is_empty` only says that nothing mounts the volume.
 fn from_memory(entry: &Entry) -> LocalVolume {
@@ -22,7 +28,21 @@ fn from_memory(entry: &Entry) -> LocalVolume {
         is_empty: entry.mounts.is_empty(),
         stack: entry.saved.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
         bytes: None,
+        plain: plain(entry),
     }
+}
+
+/// Returns `None` if the volume's files are not in its own folder.
+fn plain(entry: &Entry) -> Option<PlainVolume> {
+    let Saved { options, labels, device, .. } = &entry.saved;
+    if is_homeless(entry.driver(), options, &Labels::new()) || device.is_some() {
+        return None;
+    }
+    let label = |key: &str| Some((key.to_owned(), format!("{:.MAX_LABEL_CHARS$}", labels.get(key)?)));
+    Some(PlainVolume {
+        project: label(COMPOSE_PROJECT_LABEL).map(|(_, project)| project).unwrap_or_default(),
+        labels: [SCHEDULE_LABEL, KEEP_LABEL].into_iter().filter_map(label).collect(),
+    })
 }
 
 impl VolumeStore {
@@ -64,6 +84,12 @@ impl VolumeStore {
         })
     }
 
+    /// Measures the file system of the volumes.
+    pub fn space(&self) -> Space {
+        let skep_os::du::FileSystem { used, free } = skep_os::du::file_system(&self.inner.root);
+        Space::new(used.bytes.saturating_add(free.bytes), free.bytes)
+    }
+
     /// Returns `None` if the volume's data has vanished.
     fn with_disk_facts(&self, name: &str, volume: LocalVolume) -> Option<LocalVolume> {
         // Its device may be frozen.
@@ -80,6 +106,7 @@ impl VolumeStore {
             looked => looked.unwrap_or(false),
         };
         let marker = read_marker(&self.inner.root.join(name));
-        Some(LocalVolume { marker, is_empty: volume.is_empty && has_no_file, ..volume })
+        let plain = volume.plain.filter(|_| marker.is_none());
+        Some(LocalVolume { marker, plain, is_empty: volume.is_empty && has_no_file, ..volume })
     }
 }

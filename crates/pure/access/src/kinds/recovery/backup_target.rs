@@ -2,7 +2,7 @@
 
 use super::uploads;
 use skep_model::data::backup::policy::SCHEDULE_LABEL;
-use skep_model::data::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot};
+use skep_model::data::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot, USUAL_SCHEDULE};
 use skep_model::error::Invalid;
 use skep_model::resource::Resource;
 use skep_model::services::service::ServiceSpec;
@@ -24,9 +24,6 @@ pub const NO_BACKUP_TARGET: &str =
 /// The reason why a restored swarm makes no backup.
 pub const REHEARSAL: &str =
     "this swarm is a rehearsal, and only reads its backup target; `skep backup end-rehearsal` makes it production";
-
-/// The schedule of a swarm's first target, unless its owner names one.
-const USUAL_SCHEDULE: &str = "@daily";
 
 pub(crate) fn find(view: &View, slot: TargetSlot) -> Result<&BackupTarget> {
     check_has_homes(view)?;
@@ -72,6 +69,7 @@ pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Ad
     let is_key_new = wanted.key == fresh_key;
     let content = probe(request, &wanted, is_key_new)?;
     wanted.was_empty |= content == TargetContent::New && view.format() >= Format::FIFTH;
+    wanted.is_schedule_off = slot.is_first() && wanted.schedule.is_none() && view.format() >= Format::FIFTH;
 
     let mut warnings = Vec::new();
     if is_key_new {
@@ -132,7 +130,8 @@ fn settings(
         "" => present.map_or(Retention::USUAL, |present| present.retention),
         text => text.parse().map_err(|problem| Invalid(format!("invalid retention {text:.200}: {problem}")))?,
     };
-    Ok(BackupTarget { target, key, schedule, retention, was_empty: kept.is_some_and(|kept| kept.was_empty) })
+    let was_empty = kept.is_some_and(|kept| kept.was_empty);
+    Ok(BackupTarget { target, key, schedule, retention, was_empty, is_schedule_off: false })
 }
 
 /// Comes after all other checks, because it writes to the target.
@@ -187,7 +186,7 @@ fn left_behind(old: &BackupTarget) -> String {
 
 /// An upkeep or a test that nobody waits for does not count: the leader ends it with its target.
 pub(super) fn volume_in_work(view: &View, slot: TargetSlot) -> Option<String> {
-    let counts = |run: &BackupRun| run.slot == slot && (run.is_requested || !run.work.is_chore());
+    let counts = |run: &BackupRun| run.slot == slot && !run.is_local && (run.is_requested || !run.work.is_chore());
     let mut under_way = view.all::<BackupRun>().filter(|run| counts(run.spec) && !run.status.stage.has_ended());
     under_way.find_map(|run| run.spec.work.volumes().pop_first().map(str::to_owned))
 }

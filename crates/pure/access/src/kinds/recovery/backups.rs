@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
-use skep_model::data::backup::{BackupRun, MAX_VOLUMES_PER_RUN, SWARM_STATE, TargetSlot, Work};
+use skep_model::data::backup::{BackupRun, MAX_VOLUMES_PER_RUN, SWARM_STATE, TargetSlot, Work, volume_of};
 use skep_model::data::volume::{Home, Volume};
 use skep_model::id::base36_25;
 use skep_model::resource::{Resource, Stored};
@@ -16,6 +16,7 @@ use crate::denied::{Denied, Result};
 use crate::kinds::storage::volume_facts::{hostname, is_at_home};
 use crate::kinds::storage::volumes::{cannot, find, report_of};
 use crate::operator::Operator;
+use crate::plain_copies::plain_copies;
 use crate::request::Request;
 use crate::selection::Selection;
 use crate::volume_use::{left_out_of_backups, stack_at_home};
@@ -36,7 +37,9 @@ pub(crate) fn start(request: &Request<'_>, selection: &Selection, accepts_smalle
     let (names, warnings) = match selection {
         Selection::Volumes(names) => (check_named(view, names).map(|()| names.clone())?, Vec::new()),
         Selection::Stack(stack) => gather(view, operator.as_ref(), Some(stack))?,
-        Selection::All if operator.is_none() && view.all::<Volume>().next().is_none() => {
+        Selection::All
+            if operator.is_none() && view.all::<Volume>().next().is_none() && plain_to_save(view, None).is_empty() =>
+        {
             ([SWARM_STATE.to_owned()].into(), Vec::new())
         }
         Selection::All => gather(view, operator.as_ref(), None)?,
@@ -62,7 +65,16 @@ fn check_named(view: &View, names: &BTreeSet<String>) -> Result<()> {
     match (names.contains(SWARM_STATE), names.len()) {
         (true, 1) => Ok(()),
         (true, _) => Err(Denied::BadRequest(format!("leave {SWARM_STATE} out: every backup of volumes includes it"))),
-        (false, _) => names.iter().try_for_each(|name| check_readable(view, &find(view, name)?)),
+        (false, _) => {
+            let plain = plain_copies(view);
+            let mut homed = names.iter().filter(|name| !plain.contains_key(*name));
+            homed.try_for_each(|name| match plain.keys().find(|it| volume_of(it) == name) {
+                Some(copy) if view.get::<Volume>(name).is_none_or(|it| it.status.home.node().is_none()) => {
+                    Err(cannot("back up", name, &format!("each node has its own copy; name one, such as {copy}")))
+                }
+                _ => check_readable(view, &find(view, name)?),
+            })
+        }
     }
 }
 
@@ -82,6 +94,13 @@ fn check_readable(view: &View, volume: &Stored<'_, Volume>) -> Result<()> {
     Ok(())
 }
 
+/// Returns the backups' names of the volumes without a home, of one stack or of all.
+fn plain_to_save(view: &View, stack: Option<&str>) -> BTreeSet<String> {
+    let mut copies = plain_copies(view);
+    copies.retain(|_, copy| copy.policy.off.is_none() && (stack.is_none() || copy.stack.as_deref() == stack));
+    copies.into_keys().collect()
+}
+
 /// Returns the volumes of a stack or of all stacks, and warnings about those that are left out. A volume whose home is
 /// down is included: the run reports its failure, and saves the others.
 fn gather(
@@ -95,6 +114,7 @@ fn gather(
             && operator.is_none_or(|operator| operator.owns_volume(volume.name).is_ok())
     };
     let switched_off = left_out_of_backups(view);
+    let mut names = if operator.is_none() { plain_to_save(view, stack) } else { BTreeSet::new() };
     let mut chosen = Vec::new();
     let mut warnings = Vec::new();
     for volume in view.all::<Volume>().filter(is_selected) {
@@ -104,20 +124,22 @@ fn gather(
             _ if switched_off.contains(name) => {
                 warnings.push(format!("{name} is left out, because its backups are switched off."))
             }
+            Home::EveryHost if names.iter().any(|copy| volume_of(copy) == name) => {}
             Home::EveryHost => warnings.push(format!("{name} is left out, because each node keeps its own copy.")),
             Home::Node { .. } => chosen.push(volume),
         }
     }
-    let Some(first) = chosen.first() else {
+    if chosen.is_empty() && names.is_empty() {
         let owner = stack.map_or_else(|| "the swarm".to_owned(), |stack| format!("the stack {stack}"));
         return Err(Denied::BadRequest(format!(
             "{owner} has no volume to back up; `skep volume ls` lists the volumes"
         )));
-    };
-    if chosen.iter().all(|volume| check_readable(view, volume).is_err()) {
-        check_readable(view, first)?;
     }
-    Ok((chosen.iter().map(|volume| volume.name.to_owned()).collect(), warnings))
+    if names.is_empty() && chosen.iter().all(|volume| check_readable(view, volume).is_err()) {
+        chosen.iter().try_for_each(|volume| check_readable(view, volume))?;
+    }
+    names.extend(chosen.iter().map(|volume| volume.name.to_owned()));
+    Ok((names, warnings))
 }
 
 /// Admits a requested run, if it is within the limits. The reply's id is its name.

@@ -84,6 +84,7 @@ fn consequence(run: &Stored<'_, BackupRun>) -> String {
     let names = list(volumes_of(run));
     match run.spec.work {
         Work::Backup(_) => format!("The backup of {names} is cancelled."),
+        Work::SaveSetAside(_) => format!("The backup of the set-aside data of {names} is cancelled."),
         Work::Restore { .. } => format!("The restore of {names} is cancelled, and replaces no data."),
         Work::RestorePath { .. } | Work::RestoreImages(_) => format!("The restore into {names} is cancelled."),
         Work::Upkeep(_) => format!("The test restore and the removal of old snapshots of {names} are cancelled."),

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use skep_model::data::backup::policy::{KEEP_LABEL, SCHEDULE_LABEL, STANDBY_LABEL};
-use skep_model::data::backup::{Off, Policy, Protection, TargetSlot};
-use skep_model::data::volume::database;
+use skep_model::data::backup::{Off, Policy, Protection, TargetSlot, volume_of};
+use skep_model::data::volume::{Volume, database};
+use skep_model::resource::Resource;
 use skep_model::services::service::{Service, ServiceSpec};
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::View;
@@ -13,14 +14,22 @@ use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::ProtectionRequest;
 use crate::kinds::storage::volumes::{cannot, find};
+use crate::plain_copies;
 use crate::request::Request;
 use crate::volume_use::{policy_labels, written_mounts};
 
 pub(crate) fn set(request: &Request<'_>, requested: &ProtectionRequest) -> Result<Admitted> {
     let view = request.view;
-    let name = &requested.volume;
+    // The nodes' own copies of a volume have one policy.
+    let name = &volume_of(&requested.volume).to_owned();
     request.authorize(|operator| operator.may_back_up([name.clone()].into()).map(drop))?;
-    find(view, name)?;
+    let plain = plain_copies::all(view).into_values().find(|copy| copy.volume == *name);
+    let plain = plain.filter(|_| view.get::<Volume>(name).is_none());
+    if plain.is_none() {
+        find(view, name)?;
+    } else if !requested.standby.is_empty() {
+        return Err(cannot("change the standby of", name, "it has no home; only a service's volume has one"));
+    }
     if !view.has_full_backups() {
         return Err(cannot("change the policy of", name, "a host runs an older release of skep; upgrade it first"));
     }
@@ -35,7 +44,7 @@ pub(crate) fn set(request: &Request<'_>, requested: &ProtectionRequest) -> Resul
         labels.extend((value != "default" || key == STANDBY_LABEL).then(|| (key.to_owned(), value.clone())));
     }
     let asked = Policy::of(&labels, &Labels::new()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
-    let mut policy = view.protection(name).cloned().unwrap_or_default();
+    let mut policy = view.protection(name).or(plain.as_ref().map(|copy| &copy.policy)).cloned().unwrap_or_default();
     if !requested.schedule.is_empty() {
         policy.schedule = asked.schedule;
         policy.off = asked.is_off.then_some(Off::UntilScheduled);
@@ -48,7 +57,8 @@ pub(crate) fn set(request: &Request<'_>, requested: &ProtectionRequest) -> Resul
         policy.promote_within = None;
     }
     let sentence = describe(view, name, &policy);
-    Ok(request.admit_as("volume.policy", name, vec![view.protect(name, policy)]).warning([sentence]))
+    let change = if plain.is_some() { view.put(Resource::new(name, policy)) } else { view.protect(name, policy) };
+    Ok(request.admit_as("volume.policy", name, vec![change]).warning([sentence]))
 }
 
 /// The leader would put the label's value back at once.

@@ -13,7 +13,7 @@ mod source;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::data::backup::{
-    BackupHistory, BackupRun, Consistency, Lineage, Restoration, SWARM_STATE, Snapshot, TargetSlot, Work,
+    BackupHistory, BackupRun, Consistency, Lineage, Restoration, SWARM_STATE, Snapshot, TargetSlot, Work, volume_of,
 };
 use skep_model::data::volume::{Home, HostVolumes, Volume};
 use skep_model::deploys::stack::sealed::BackupCheck;
@@ -194,6 +194,9 @@ fn check_git_request(view: &View, requested: &VolumeRestoreRequest) -> std::resu
         {
             Err("a path is restored in place: leave out the new name, the node and the load command".to_owned())
         }
+        Selection::Volumes(names) if requested.new_name.is_empty() && names.iter().any(|it| volume_of(it) != it) => {
+            Err("it is one node's own copy; restore it into a new volume with --as NAME".to_owned())
+        }
         _ if requested.new_name.is_empty() => Ok(()),
         _ if !requested.load.is_empty() => Err("a dump is loaded in place: leave out the new name".to_owned()),
         Selection::Volumes(_) => check_unused(view, &requested.new_name),
@@ -299,7 +302,11 @@ pub(crate) fn consequences(
         sentences.push(format!("When all data is fetched, these tasks stop and start again on it: {}.", list(stopped)));
     }
     if volumes.keys().filter_map(|name| view.get::<Volume>(name)).any(|volume| is_at_home(view, &volume)) {
-        sentences.push("The data that is replaced is set aside on its node, and kept for a day.".to_owned());
+        let end = match view.backup_target(TargetSlot::First) {
+            Some(_) => "for a day, and then in the backups",
+            None => "until `skep volume purge` deletes it",
+        };
+        sentences.push(format!("The data that is replaced is set aside on its node, and kept {end}."));
     }
     sentences
 }

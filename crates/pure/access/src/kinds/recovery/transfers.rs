@@ -86,28 +86,31 @@ pub(crate) fn complete(
 fn keep(request: &Request<'_>, plan: &TransferPlan, staged: &Marker) -> Result<Admitted> {
     let volume = find(request.view, &plan.name)?;
     let mut status = volume.status.clone();
-    status.spent.push(SpentCopy::for_a_day(plan.node.clone(), staged, request.facts.now));
+    status.spent.push(request.view.as_only_copy(SpentCopy::for_a_day(plan.node.clone(), staged, request.facts.now)));
     let change = request.view.put(volume.with_status(status));
     Ok(request.admit_as("volume.keep-copy", &plan.name, vec![change]).creating(&plan.node))
 }
 
-/// Returns the status in which the present data is kept for a day. Data that is out of reach was not given up
+/// Returns the status in which the present data is set aside. Data that is out of reach was not given up
 /// knowingly, so it stays until a user deletes it.
 pub(in crate::kinds) fn with_data_spent(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> VolumeStatus {
     let mut status = volume.status.clone();
     if is_at_home(view, volume) {
-        status.spent.extend(volume.status.data_as_spent(volume.spec, now));
+        status.spent.extend(view.given_up_copies(volume.spec, volume.status, now));
     }
     status.failure = None;
     status.copy_of = None;
     status
 }
 
-/// Has the data under a volume's old name set aside for a day.
+/// Has the data under a volume's old name set aside for a day. The new name has it, too.
 fn give_up(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> Change {
     let mut status = volume.status.clone();
     status.forget();
-    status.spent = with_data_spent(view, volume, now).spent;
+    status.spent.clone_from(&volume.status.spent);
+    if is_at_home(view, volume) {
+        status.spent.extend(volume.status.data_as_spent(volume.spec, now));
+    }
     view.put(volume.with_status(status))
 }
 
@@ -119,7 +122,7 @@ fn consequences(view: &View, plan: &TransferPlan) -> Vec<String> {
         let host = hostname(view, node);
         sentences.push(match &record {
             Some(volume) if is_at_home(view, volume) => {
-                format!("Its earlier data is set aside on {host} for a day: `skep volume undo {name}` brings it back.")
+                format!("Its earlier data is set aside on {host}: `skep volume undo {name}` brings it back.")
             }
             Some(_) => format!("If its earlier data on {host} returns, it is set aside there, not deleted."),
             None if *node == plan.node => format!("The volume of this name that {host} had is set aside, not deleted."),

@@ -1,6 +1,7 @@
 //! Admits `skep volume undo`, which brings back data that was replaced or removed and is still kept on its node. It
 //! also admits requests to delete such kept data early.
 
+use skep_model::data::backup::ReleaseBackup;
 use skep_model::data::volume::replication::BlockCopy;
 use skep_model::data::volume::{Home, HostVolumes, Marker, Origin, SPENT_KEPT, SetAsideCopy, SpentCopy, Volume};
 use skep_model::resource::Stored;
@@ -134,18 +135,28 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
     Ok(admitted.creating(kept.node).warning(consequences))
 }
 
-/// Has all nodes delete the copies that they have set aside, or only the one with `key`.
+/// Has all nodes delete the copies that they have set aside and their local snapshots, or only the copy with `key`.
 pub(crate) fn purge(request: &Request<'_>, name: &str, key: Option<&str>) -> Result<Admitted> {
     let view = request.view;
     let volume = find(view, name)?;
     let refuse = |reason: String| cannot("purge", name, &reason);
     check_is_at_rest(view, &volume).map_err(refuse)?;
     let copies = kept_copies(view, &volume, key, request.facts.now);
-    if copies.is_empty() {
+    let releases = view.all::<ReleaseBackup>().filter(|it| key.is_none() && it.spec.nodes.contains_key(name));
+    let mut changes = Vec::from_iter(releases.map(|release| {
+        let mut rest = release.spec.clone();
+        rest.snapshots.remove(name);
+        rest.nodes.remove(name);
+        view.put_release_backup(release.name, rest)
+    }));
+    if copies.is_empty() && changes.is_empty() {
         return Err(refuse(none_kept(name, key)));
     }
     let mut status = volume.status.clone();
     let mut consequences = Vec::new();
+    if !changes.is_empty() {
+        consequences.push(format!("This deletes the snapshots of {name} that `skep rollback --with-data` needs."));
+    }
     for kept in copies {
         consequences.push(format!("This deletes for good {}.", kept.described(request)));
         status.discard(kept.node.clone(), kept.key);
@@ -153,8 +164,8 @@ pub(crate) fn purge(request: &Request<'_>, name: &str, key: Option<&str>) -> Res
     if !is_at_home(view, &volume) {
         consequences.push(format!("No node that is up is the home of {name}, so this may be the last of its data."));
     }
-    let change = view.put(volume.with_status(status));
-    Ok(request.admit_as("volume.purge", name.to_owned(), vec![change]).warning(consequences))
+    changes.push(view.put(volume.with_status(status)));
+    Ok(request.admit_as("volume.purge", name.to_owned(), changes).warning(consequences))
 }
 
 /// While data is being replaced, a copy that is set aside may be the one that is about to be used.

@@ -11,6 +11,7 @@ use skep_model::services::service::{Service, ServiceSpec};
 use skep_model::size::format_bytes;
 use skep_store::View;
 
+use crate::plain_copies;
 use crate::volume_use::{left_out_of_backups, written_mounts};
 
 /// Returns the sentences on the volumes that get their first backup in this target.
@@ -19,22 +20,21 @@ pub(super) fn of_target(view: &View, target: &BackupTarget) -> Vec<String> {
         return Vec::new();
     }
     let left_out = left_out_of_backups(view);
-    let mut volumes = Vec::from_iter(
-        view.all::<Volume>().filter(|it| it.status.home.node().is_some() && !left_out.contains(it.name)),
-    );
+    let homed = view.all::<Volume>().filter(|it| it.status.home.node().is_some() && !left_out.contains(it.name));
+    let mut volumes = Vec::from_iter(homed.map(|volume| {
+        let folder = volume.spec.labels.get(FOLDER_LABEL).map(|folder| format!("the folder {folder}"));
+        (bytes_of(view, &volume), volume.name.to_owned(), folder)
+    }));
+    let plain = plain_copies::all(view).into_iter().filter(|(_, copy)| copy.policy.off.is_none());
+    volumes.extend(plain.map(|(name, copy)| (copy.bytes, name, None)));
     if volumes.is_empty() {
         return Vec::new();
     }
-    // Folders are not measured, and may be the largest.
-    volumes.sort_by_key(|volume| {
-        (!volume.spec.labels.contains_key(FOLDER_LABEL), std::cmp::Reverse(bytes_of(view, volume)))
-    });
-    let names = Vec::from_iter(volumes.iter().map(|volume| {
-        match (volume.spec.labels.get(FOLDER_LABEL), bytes_of(view, volume)) {
-            (Some(folder), _) => format!("{} (the folder {folder})", volume.name),
-            (None, Some(bytes)) => format!("{} ({})", volume.name, format_bytes(bytes)),
-            (None, None) => volume.name.to_owned(),
-        }
+    // The largest take longest to be measured.
+    volumes.sort_by_key(|(bytes, ..)| std::cmp::Reverse(bytes.unwrap_or(u64::MAX)));
+    let names = Vec::from_iter(volumes.into_iter().map(|(bytes, name, folder)| {
+        let facts = Vec::from_iter(folder.into_iter().chain(bytes.map(format_bytes)));
+        if facts.is_empty() { name } else { format!("{name} ({})", facts.join(", ")) }
     }));
     let when = if target.was_empty { "within a minute" } else { "at its due time, or with `skep backup now`" };
     vec![

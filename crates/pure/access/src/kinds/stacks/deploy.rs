@@ -6,8 +6,8 @@ use skep_model::data::backup::policy::asks_for_dump;
 use skep_model::data::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
 use skep_model::deploys::stack::plan::DataPlan;
 use skep_model::deploys::stack::request::StackRequest;
-use skep_model::deploys::stack::{Content, MAX_SERVICES};
-use skep_store::{Change, Format, View};
+use skep_model::deploys::stack::{Content, DataStep, MAX_SERVICES};
+use skep_store::{Batch, Change, Format, View};
 
 use super::images::Pins;
 use super::present::{Present, may_change_stack};
@@ -21,6 +21,7 @@ use super::{
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::Deployment;
+use crate::kinds::workloads::automation::format_for_backups;
 use crate::kinds::workloads::services::pitfalls;
 use crate::request::Request;
 
@@ -93,6 +94,9 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     reruns::decide(&present, &mut content, if changes_variables && retried.is_none() { Jobs::Keep } else { Jobs::Run });
     content.services.extend(left_out);
 
+    if data_step == DataStep::BackUp {
+        warnings.extend(super::local_snapshots::warn_if_no_way_back(&present, &content));
+    }
     let written = content.services.iter().filter(|(name, entry)| present.live_spec(name) != Some(&entry.spec));
     for (name, entry) in written {
         warnings.extend(pitfalls(request, &entry.spec).iter().map(|warning| format!("{name}: {warning}")));
@@ -103,7 +107,7 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
         }
     }
     let is_released = |name: &str| !changes_variables && chosen.contains(name);
-    let has_dump = content.services.values().any(|entry| asks_for_dump(&entry.spec));
+    let for_backups = content.services.values().filter_map(|entry| format_for_backups(&entry.spec)).max();
     let on_workers = if variables::has_secret_ones(&content) { Format::THIRD } else { Format::RESOURCES };
     let starts = match deployment.is_followed {
         true => stopped::started_by_commit(&present, &content)?,
@@ -132,7 +136,7 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
     let mut admitted = steps::first_batch(request, steps).warning(warnings).with_data(effects);
     admitted.reply.given_up = given_up;
     let batch = admitted.batch.needing_on_workers(on_workers);
-    Ok(Admitted { batch: if has_dump { batch.needing(Format::FOURTH) } else { batch }, ..admitted })
+    Ok(Admitted { batch: for_backups.into_iter().fold(batch, Batch::needing), ..admitted })
 }
 
 /// All services of a request, with the uploads that they need.

@@ -281,12 +281,17 @@ fn conversion(view: &View, present: &Present<'_>, mismatch: &Mismatch<'_>) -> st
     if view.format() < Format::FOURTH {
         return Err("skep moves the data once all managers run this release: upgrade the swarm first".to_owned());
     }
-    if view.backup_target(TargetSlot::First).is_none() || view.is_rehearsal() {
-        return Err(
-            "skep moves the data by a backup, so the swarm needs a place for those. On one server, a folder will \
-                    do: skep backup target set /var/backups/skep"
-                .to_owned(),
-        );
+    if view.is_rehearsal() {
+        return Err(crate::REHEARSAL.to_owned());
+    }
+    if view.backup_target(TargetSlot::First).is_none()
+        && !crate::LocalSnapshots::of(view, present.name).taken.contains(&mount.name)
+    {
+        return Err(format!(
+            "skep moves the data by a snapshot of {}, but its host lacks the room or its backups are off. Free some \
+             space, or set a place for backups with `skep backup target set URL`",
+            mount.name
+        ));
     }
     if let Some(full) = view.nodes().find(|node| home(view, &mount.name) == Some(&node.id) && is_nearly_full(node)) {
         return Err(format!(

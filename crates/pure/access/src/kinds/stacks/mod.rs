@@ -22,6 +22,7 @@ mod images;
 mod kept_labels;
 mod kept_variables;
 mod keys;
+pub(crate) mod local_snapshots;
 mod major_versions;
 mod members;
 mod merge;

@@ -14,6 +14,7 @@ use crate::denied::{Denied, Result};
 use crate::kinds::recovery::backups::list;
 use crate::kinds::recovery::restores::{check_restorable, consequences, in_place};
 use crate::kinds::storage::earlier_states::{Choice, name_newer};
+use crate::kinds::storage::volumes::report_of;
 use crate::request::Request;
 use crate::volume_use::written_mounts;
 
@@ -40,7 +41,11 @@ pub(super) fn restorations(
     for (name, snapshot) in &release.snapshots {
         let source =
             check_restorable(view, name).and_then(|()| in_place(view, name, snapshot, "", Some(&target.content)));
-        volumes.insert(name.clone(), source.map_err(|reason| refuse(format!("{name}: {reason}")))?);
+        let source = source.map_err(|reason| refuse(format!("{name}: {reason}")))?;
+        let kept_on = release.nodes.get(name).cloned();
+        let keeper = kept_on.as_ref().map(|node| report_of(view, node)).transpose();
+        keeper.map_err(|reason| refuse(format!("{reason}, and has the only snapshot of {name}")))?;
+        volumes.insert(name.clone(), Restoration { kept_on, ..source });
     }
     let mut sentences = vec![format!("The data returns to the backup before revision {before}.")];
     sentences.extend(consequences(view, &volumes, None, request.facts.now));
@@ -63,6 +68,10 @@ pub(super) fn restorations(
 fn before_first_try(view: &View, target: &Revision, chosen: u64) -> Option<String> {
     let backup_of = |number| Some((number, view.get::<ReleaseBackup>(&Revision::key(&target.stack, number))?.spec));
     let (first, backup) = (target.number + 1..chosen).find_map(backup_of)?;
+    // Only a rollback restores a local snapshot.
+    if backup.is_local() || backup.snapshots.is_empty() {
+        return None;
+    }
     let commands = backup.snapshots.iter().map(|(name, it)| format!("`skep volume undo {name} {}`", it.short_id()));
     Some(format!(
         "Revision {first} ran before that backup. If it has damaged data, go further back: {}.",
@@ -77,7 +86,8 @@ pub fn revision_with_backup_of(view: &View, target: &Revision) -> Option<u64> {
 
 /// Returns the last backup that surely has data in the revision's form, and the revision that it came before.
 fn find<'a>(view: &'a View, target: &Revision) -> Option<(u64, &'a ReleaseBackup)> {
-    let since = view.backup_target(TargetSlot::First)?.meta.created_at;
+    let since = view.backup_target(TargetSlot::First).map(|target| target.meta.created_at);
+    let is_kept = |backup: &ReleaseBackup| backup.is_local() || Some(backup.target_since) == since;
     let ended = &view.get::<Stack>(&target.stack)?.status.ended;
     let old_spec = |name: &str| target.content.services.get(name).map(|entry| &entry.spec);
     let mut found = None;
@@ -89,7 +99,7 @@ fn find<'a>(view: &'a View, target: &Revision) -> Option<(u64, &'a ReleaseBackup
         let first_try = found.and_then(|(number, _)| view.revision(&target.stack, number));
         let is_retry = matches!(outcome, Some(Outcome::TakenBack { .. }))
             && first_try.is_some_and(|first| images(&first.content).eq(images(&later.content)));
-        found = release.filter(|it| it.target_since == since && !is_retry).map(|it| (later.number, it)).or(found);
+        found = release.filter(|it| is_kept(it) && !is_retry).map(|it| (later.number, it)).or(found);
         let has_left_data = match outcome {
             Some(Outcome::TakenBack { migrations, .. }) => migrations.is_empty() && !later.takes_back_writers,
             // It never got past its backup.

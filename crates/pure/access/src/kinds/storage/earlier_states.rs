@@ -139,7 +139,7 @@ pub(crate) struct Choice<'a> {
 }
 
 /// Returns a sentence on the newest state, if that is newer than the chosen one. `listed` has snapshots of the target
-/// in that slot, of which those of related swarms count too.
+/// in that slot, of which those of related swarms and of set-aside data count too.
 ///
 /// # Errors
 ///
@@ -155,7 +155,10 @@ pub(crate) fn name_newer(
     let mut states = earlier_states(view, name);
     if let Some((slot, listings)) = listed {
         let snapshots = listings.iter().filter(|listing| listing.name == name).flat_map(|listing| &listing.snapshots);
-        let related = snapshots.filter(|it| lineage.ancestors.contains_key(&it.details.swarm) && !lineage.includes(it));
+        let related = snapshots.filter(|it| match lineage.includes(it) {
+            true => it.details.is_set_aside,
+            false => lineage.ancestors.contains_key(&it.details.swarm),
+        });
         states.extend(related.filter(|it| !it.is_hollow()).map(|it| EarlierState::of_snapshot(slot, it)));
     }
     let is_same_backup = |state: &EarlierState| {

@@ -3,6 +3,7 @@
 
 use skep_model::Timestamp;
 use skep_model::admin::settings::{OTHER_TOOLS, Settings};
+use skep_model::data::backup::EXCLUDE_LABEL;
 use skep_model::data::backup::policy::asks_for_dump;
 use skep_model::deploys::automation::canary::{self, TrialVerdict};
 use skep_model::deploys::automation::cron::{Cron, Timetable};
@@ -17,6 +18,12 @@ use skep_store::{Change, Format, ObjectKey, View};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::request::Request;
+
+/// The state format without which a manager would ignore a label on the service's backups.
+pub(in crate::kinds) fn format_for_backups(spec: &ServiceSpec) -> Option<Format> {
+    let for_exclusions = spec.labels.contains_key(EXCLUDE_LABEL).then_some(Format::FIFTH);
+    for_exclusions.or(asks_for_dump(spec).then_some(Format::FOURTH))
+}
 
 /// Checks what `validate` cannot know: routes, and whether other tools' labels count.
 pub(in crate::kinds) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
@@ -51,13 +58,13 @@ pub(crate) fn needing_its_format(view: &View, mut admitted: Admitted) -> Admitte
     if view.needs().workers < Format::RESOURCES && admitted.batch.changes.iter().any(switches_on) {
         admitted.batch = admitted.batch.needing_on_workers(Format::RESOURCES);
     }
-    let has_dump = |change: &Change| match change {
-        Change::CreateService(service) => asks_for_dump(&service.spec),
-        Change::SetServiceSpec { spec, .. } => asks_for_dump(spec),
-        _ => false,
-    };
-    if admitted.batch.changes.iter().any(has_dump) {
-        admitted.batch = admitted.batch.needing(Format::FOURTH);
+    let for_backups = admitted.batch.changes.iter().filter_map(|change| match change {
+        Change::CreateService(service) => format_for_backups(&service.spec),
+        Change::SetServiceSpec { spec, .. } => format_for_backups(spec),
+        _ => None,
+    });
+    if let Some(format) = for_backups.max() {
+        admitted.batch = admitted.batch.needing(format);
     }
     let scales_by_memory = |change: &Change| match change {
         Change::CreateService(service) => service.spec.labels.contains_key(scale::MEMORY_LABEL),

@@ -168,3 +168,26 @@ fn a_look_at_a_view_that_lags_does_not_take_a_node_that_has_left_for_failed() {
     assert!(changes.len() > 1, "the silence is noticed");
     assert!(changes.iter().all(|change| matches!(change, Change::SetNodeStatus { status, .. } if status.has_left())));
 }
+
+#[test]
+fn a_host_that_answers_without_its_daemon_is_probed_until_it_falls_silent() {
+    let mut leader = Leader::with_node();
+    let upgrade = skep_store::Batch::new(leader.world.now, vec![Change::Migrate]).needing(Format::NEWEST);
+    leader.world.try_apply(upgrade).unwrap();
+    let mut status_after_a_minute = |probe| {
+        for _ in 0..1_200 {
+            leader.at += Duration::from_millis(50);
+            let view = leader.world.store.view();
+            let due = leader.sessions.look(&view, None, &BTreeMap::new(), (leader.at, leader.world.now));
+            due.probes.iter().for_each(|(node, _)| leader.sessions.probed(node, leader.at, probe, leader.at));
+            leader.world.apply(due.changes);
+        }
+        let status = &leader.world.view().node(&node_id("n1")).unwrap().status;
+        (status.state, status.host_answers)
+    };
+    assert_eq!(status_after_a_minute(PortProbe::Open), (NodeState::Down, true));
+    assert_eq!(status_after_a_minute(PortProbe::Refused), (NodeState::Down, true));
+    assert_eq!(status_after_a_minute(PortProbe::Unanswered), (NodeState::Down, false));
+    // The host has rebooted, so its containers have ended.
+    assert_eq!(status_after_a_minute(PortProbe::Refused), (NodeState::Down, false));
+}

@@ -39,7 +39,7 @@ pub(super) fn is_under_way(runs: &[Run], name: &str) -> bool {
 fn prepare(scene: &Scene<'_>, name: &str) -> Option<(NodeId, DatabaseTest)> {
     let view = scene.view;
     let home = scene.records.get(name).filter(|volume| volume.is_at_hand(view))?.status.home.node()?;
-    report(view, home).filter(|report| report.tests_databases)?;
+    report(view, home).filter(|report| report.knows_new_jobs)?;
     let snapshot = scene.histories.get(name)?.last_good.as_ref()?;
     let test = database_test(view, name, snapshot)?;
     let stack = snapshot.details.stack.as_ref().and_then(|stack| view.get::<Stack>(stack));

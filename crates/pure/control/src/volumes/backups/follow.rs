@@ -5,16 +5,29 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::data::backup::{BackupHistory, Protection, SWARM_STATE};
+use skep_model::data::backup::{BackupHistory, BackupTarget, Protection, SWARM_STATE, TargetSlot, USUAL_SCHEDULE};
 use skep_model::data::volume::Home;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::resource::Resource;
 use skep_model::schedule::CLOCK_MARGIN;
 use skep_model::schedule::Schedule;
+use skep_store::Format;
 
 use super::run::Scene;
+use crate::plan::Plan;
 
 /// Time for which a failure is shown if no schedule will try again.
 const FAILURE_SHOWN: Duration = Duration::from_hours(24);
+
+/// A target means daily backups unless its owner has said otherwise. In release 0.4.0 it meant none.
+pub(super) fn give_usual_schedule(plan: &mut Plan) {
+    let view = plan.view().clone();
+    let Some(stored) = view.backup_target(TargetSlot::First).filter(|_| view.format() >= Format::FIFTH) else { return };
+    if stored.spec.schedule.is_none() && !stored.spec.is_schedule_off {
+        let target = BackupTarget { schedule: USUAL_SCHEDULE.parse().ok(), ..stored.spec.clone() };
+        plan.push(view.put(Resource::new(stored.name, target)));
+    }
+}
 
 /// Enters the schedules that the policies and the target give, and empties the histories of volumes that are gone.
 pub(super) fn follow_policies(scene: &mut Scene<'_>) {
@@ -28,6 +41,9 @@ pub(super) fn follow_policies(scene: &mut Scene<'_>) {
         let policy = policy.filter(|policy| policy.off.is_none() && volume.home().is_some());
         let is_meant = policy.is_none() || !is_stored || !scene.slot.is_first();
         schedules.insert(&volume.name, (policy.and_then(|policy| policy.schedule_with(usual.as_ref())), is_meant));
+    }
+    for (name, copy) in scene.plain.iter().filter(|_| scene.target.is_some()) {
+        schedules.insert(name, (copy.policy.schedule_with(usual.as_ref()), true));
     }
     for (_, history) in scene.histories.iter_mut().filter(|(name, _)| !schedules.contains_key(name.as_str())) {
         *history = BackupHistory::default();

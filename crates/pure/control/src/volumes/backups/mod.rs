@@ -7,9 +7,9 @@
 //! ```
 //!
 //! The module `schedule` or a user's command creates a run, which waits at first. The module `save`, `restore`,
-//! `database_tests` or `upkeep` begins the run, and splits it into *parts*. A part is the job that one node does for
-//! one volume. `progress` follows the nodes' reports until the run has ended. `histories` records the results for each
-//! volume.
+//! `database_tests`, `set_aside` or `upkeep` begins the run, and splits it into *parts*. A part is the job that one
+//! node does for one volume. `progress` follows the nodes' reports until the run has ended. `histories` records the
+//! results for each volume.
 //!
 //! A volume is in only one run at a time, and runs begin in the order in which they were created. The sibling module
 //! `job_orders` tells each host its parts of a run.
@@ -25,19 +25,19 @@ mod restore;
 mod run;
 mod save;
 mod schedule;
+mod set_aside;
 mod upkeep;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use skep_model::Timestamp;
 use skep_model::data::backup::{
     BackupHistory, BackupRun, BackupTarget, IMAGES, Job, MAX_VOLUMES_PER_RUN, Part, SWARM_STATE, Stage, TargetSlot,
     Work,
 };
-use skep_model::data::volume::Volume;
 use skep_model::deploys::stack::{Phase, Rollout, Stack};
 use skep_model::resource::ONLY;
-use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 
 use self::histories::Histories;
@@ -55,13 +55,16 @@ const RESULT_KEPT: Duration = Duration::from_mins(10);
 /// in one batch.
 pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records, ids: &mut dyn IdSource) -> Vec<Histories> {
     let view = plan.view().clone();
+    follow::give_usual_schedule(plan);
+    let plain = skep_access::plain_copies(&view);
     let mut all_runs = Run::unfinished(&view);
     cancel_overtaken(&view, &mut all_runs);
     let of_targets = TargetSlot::BOTH.map(|slot| {
         let stored = view.backup_target(slot);
         let target_since = stored.as_ref().map_or(Timestamp::ZERO, |stored| stored.meta.created_at);
         let (target, histories) = (stored.map(|stored| stored.spec), Histories::of(&view, slot));
-        let mut scene = Scene { view: &view, plan, uses, records, histories, ids, slot, target, target_since };
+        let mut scene =
+            Scene { view: &view, plan, uses, records, plain: &plain, histories, ids, slot, target, target_since };
         let mut runs = Vec::from_iter(all_runs.extract_if(.., |run| run.spec.slot == slot));
         follow::follow_policies(&mut scene);
         for run in runs.iter_mut().filter(|run| run.is_under_way()) {
@@ -72,6 +75,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records, ids: 
         database_tests::add_due(&mut scene, &mut runs);
         // Upkeep comes first, so that backups which follow each other without a break leave room for it.
         upkeep::add_due(&mut scene, &mut runs);
+        set_aside::add_due(&mut scene, &mut runs);
         schedule::add_due(&mut scene, &mut runs);
         begin_waiting(&mut scene, &mut runs, &all_runs);
         all_runs.extend(runs);
@@ -86,7 +90,6 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records, ids: 
 
 /// The stack's volumes that the first target gets by a schedule, or has had on request.
 pub(crate) fn protected_volumes(view: &View, stack: &str) -> BTreeSet<String> {
-    let uses = Uses::of(view);
     let is_protected = |name: &str| {
         let is_off = view.protection(name).is_some_and(|policy| policy.off.is_some());
         !is_off
@@ -94,17 +97,7 @@ pub(crate) fn protected_volumes(view: &View, stack: &str) -> BTreeSet<String> {
                 .backup_history(TargetSlot::First, name)
                 .is_some_and(|it| it.schedule.is_some() || it.last_good.is_some())
     };
-    // A stack that was taken down has no services until its deploy has passed the backup.
-    let before_down =
-        if view.services_of(stack).next().is_none() { view.volumes_of_stack(stack) } else { BTreeSet::new() };
-    let is_written = |name: &str| {
-        before_down.contains(name)
-            || uses.mounts(name).any(|(service, mount)| {
-                mount.is_written && service.spec.labels.get(STACK_LABEL).is_some_and(|own| own == stack)
-            })
-    };
-    let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
-    homed.map(|volume| volume.name).filter(|name| is_protected(name) && is_written(name)).map(str::to_owned).collect()
+    skep_access::written_by_stack(view, stack).into_iter().filter(|name| is_protected(name)).collect()
 }
 
 /// Cancels the restore of a rollback that a user's next change of the stack ends in this decision.
@@ -139,9 +132,10 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
     for run in runs.iter_mut().filter(|run| run.status.stage == Stage::Waiting) {
         // A deploy waits for no volume of another stack.
         let is_for_deploy = run.spec.is_extra && run.spec.is_requested;
-        let is_backup = matches!(run.spec.work, Work::Backup(_));
+        // Local snapshots are of just the named volumes, without the state.
+        let is_backup = matches!(run.spec.work, Work::Backup(_)) && !run.spec.is_local;
         let outdated = if is_backup { releases::outdated(scene) } else { BTreeSet::new() };
-        let needed = needed_by(scene, &run.spec.work, Some(&outdated).filter(|_| !is_for_deploy));
+        let needed = needed_by(scene, &run.spec, Some(&outdated).filter(|_| !is_for_deploy));
         // A backup of volumes saves the state too, unless another is doing so. A user gets that of the request.
         let needs_state = !is_saving_state || run.spec.is_requested;
         let awaits_state = is_backup && needs_state && taken.contains(SWARM_STATE);
@@ -150,12 +144,12 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
         let is_free = needed.is_disjoint(&taken) && !of_other_target.iter().any(|other| yields_to(run, &needed, other));
         if run.spec.is_cancelled {
             progress::fail_all(scene, run, progress::CANCELLED);
-        } else if scene.target.is_none() {
+        } else if scene.target.is_none() && !run.spec.is_local {
             progress::fail_all(scene, run, "the swarm has no backup target; set one with `skep backup target set`");
         } else if scene.view.is_rehearsal() && !run.spec.work.is_restore() {
             progress::fail_all(scene, run, skep_access::REHEARSAL);
         } else if is_free && (skips_state || !awaits_state) && !must_wait(scene, run, &needed) {
-            begin(scene, run, &needed, is_saving_state || skips_state);
+            begin(scene, run, &needed, is_saving_state || skips_state || !is_backup);
         }
         if !run.status.stage.has_ended() {
             is_saving_state |= run.status.parts.values().any(|part| matches!(part.job, Job::SaveState { .. }));
@@ -166,8 +160,10 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
 }
 
 /// Names of the volumes and repositories that no other run may use meanwhile.
-fn needed_by(scene: &Scene<'_>, work: &Work, outdated: Option<&BTreeSet<String>>) -> BTreeSet<String> {
+fn needed_by(scene: &Scene<'_>, run: &BackupRun, outdated: Option<&BTreeSet<String>>) -> BTreeSet<String> {
+    let work = &run.work;
     match work {
+        Work::Backup(names) if run.is_local => names.clone(),
         Work::Backup(names) => {
             let room = MAX_VOLUMES_PER_RUN.saturating_sub(names.len());
             let wanted = names.iter().chain(outdated.into_iter().flatten().take(room));
@@ -179,7 +175,7 @@ fn needed_by(scene: &Scene<'_>, work: &Work, outdated: Option<&BTreeSet<String>>
             .map(str::to_owned)
             .collect(),
         Work::DatabaseTest(_) => [database_tests::TURN.to_owned()].into(),
-        Work::Upkeep(_) | Work::RestorePath { .. } | Work::RestoreImages(_) => {
+        Work::Upkeep(_) | Work::SaveSetAside(_) | Work::RestorePath { .. } | Work::RestoreImages(_) => {
             work.volumes().into_iter().map(str::to_owned).collect()
         }
     }
@@ -206,6 +202,7 @@ fn begin(scene: &mut Scene<'_>, run: &mut Run, needed: &BTreeSet<String>, is_sav
             }
         }
         Work::Upkeep(name) => upkeep::begin(scene, run, &name),
+        Work::SaveSetAside(name) => set_aside::begin(scene, run, &name),
         Work::DatabaseTest(name) => database_tests::begin(scene, run, &name),
         Work::RestorePath { volume, snapshot, path } => {
             let part = save::home_of(scene, &volume).map(|(node, marker, folder)| Part {

@@ -8,8 +8,8 @@ use skep_model::nodes::disk::is_nearly_full;
 use skep_model::nodes::node::NodeState;
 use skep_store::View;
 
-use super::restore;
 use super::run::{GivenUp, HOST_AWAITED, Run, Scene};
+use super::{restore, set_aside};
 use crate::volumes::record::report;
 
 pub(super) const CANCELLED: &str = "it was cancelled";
@@ -18,7 +18,7 @@ pub(super) fn advance(scene: &mut Scene<'_>, run: &mut Run) {
     if run.status.parts.is_empty() {
         return restore::await_homes(scene, run);
     }
-    if run.status.target_since != scene.target_since {
+    if run.status.target_since != scene.target_since && !run.spec.is_local {
         return fail_all(scene, run, "the backup target was replaced or removed meanwhile");
     }
     let is_restore = matches!(run.spec.work, Work::Restore { .. });
@@ -70,7 +70,10 @@ fn failure(scene: &mut Scene<'_>, run: &Run, name: &str, part: &Part, state: Opt
     if matches!(part.job, Job::DatabaseTest(_)) && is_nearly_full(node) {
         return Some(format!("the disk of {host} is nearly full"));
     }
-    if let Job::Save { marker, .. } = &part.job {
+    if set_aside::has_lost_its_copy(scene, name, part) {
+        return Some(CANCELLED.to_owned());
+    }
+    if let Job::Save { marker, is_plain: false, .. } = &part.job {
         let home = scene.records.get(name).and_then(|volume| volume.home());
         if home.is_none_or(|home| home != (&part.node, marker.clone())) {
             return Some(format!("the volume {name} was moved or replaced meanwhile"));
@@ -127,7 +130,11 @@ fn succeed(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: &Part, result
     if run.gives_up(scene, name) == Some(GivenUp::BrokenSnapshots) {
         scene.histories.edit(name).gives_up_broken = true;
     }
-    scene.histories.note_success(name, &part.job, result, scene.plan.now());
+    if matches!(part.job, Job::SaveSetAside { .. }) {
+        set_aside::note_end(scene, name, part, true);
+    } else if !run.spec.is_local {
+        scene.histories.note_success(name, &part.job, result, scene.plan.now());
+    }
     run.status.parts.remove(name);
     run.status.results.insert(name.to_owned(), result.clone());
 }
@@ -140,9 +147,10 @@ pub(super) fn fail(scene: &mut Scene<'_>, run: &mut Run, name: &str, reason: &st
         (Work::DatabaseTest(_), Some(Part { job: Job::DatabaseTest(test), .. })) => {
             scene.histories.note_unfinished_test(name, &test, reason, now);
         }
-        (Work::Restore { .. }, None)
+        (Work::SaveSetAside(_), Some(part)) => set_aside::note_end(scene, name, &part, false),
+        (Work::Restore { .. } | Work::SaveSetAside(_), None)
         | (Work::RestorePath { .. } | Work::RestoreImages(_) | Work::DatabaseTest(_), _) => {}
-        (Work::Backup(_) | Work::Upkeep(_), _) if run.spec.is_cancelled => {}
+        (Work::Backup(_) | Work::Upkeep(_), _) if run.spec.is_cancelled || run.spec.is_local => {}
         (Work::Backup(_), _) => scene.histories.note_failed_backup(name, reason, now),
         (Work::Upkeep(_), _) => scene.histories.note_failed_upkeep(name, reason, now),
     }

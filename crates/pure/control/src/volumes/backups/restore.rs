@@ -31,7 +31,7 @@ pub(super) fn begin(
 ) -> Result<(), String> {
     let nodes = choose_nodes(scene, volumes, requested)?;
     let is_recovery = super::recovery::has_run(scene.plan.view(), &run.name);
-    for ((name, Restoration { from, snapshot, folder, loader, private_files }), node) in volumes.iter().zip(nodes) {
+    for ((name, Restoration { from, snapshot, folder, loader, private_files, .. }), node) in volumes.iter().zip(nodes) {
         let is_known =
             match folder.as_ref().map_or(Ok(false), |folder| shares_folder(scene, name, folder, snapshot, &node)) {
                 // A recovery has only folders of one host at each path.
@@ -132,6 +132,10 @@ fn choose_nodes(
         if is_homeless_somewhere(view, name) {
             return Err(format!("a host has a volume {name} that can have no home; restore under another name"));
         }
+        if let Some(keeper) = restoration.kept_on.as_ref().filter(|node| !can_restore(node)) {
+            return Err(format!("{} has the snapshot of {name}, and is down", view.node_name(keeper)));
+        }
+        let requested = restoration.kept_on.as_ref().or(requested);
         let group = scene.uses.group(view, name);
         let of_group = || [name].into_iter().chain(&*group.names);
         let companions = of_group().chain(&restoration.snapshot.details.companions);
@@ -194,7 +198,7 @@ pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
         volume.retire_standby(now);
         // Data that is out of reach was not given up knowingly, so it stays until a user deletes it.
         if volume.is_at_hand(scene.view) {
-            let replaced = volume.status.data_as_spent(&volume.spec, now);
+            let replaced = scene.view.given_up_copies(&volume.spec, &volume.status, now);
             volume.status.spent.extend(replaced);
         }
         (volume.spec.move_to, volume.status.failure) = (None, None);

@@ -1,8 +1,10 @@
 //! The data that the leader works on while it decides about backups and restores. A [`Run`] is an editable copy of one
 //! such operation. A [`Scene`] has the other records that the leader reads or changes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_access::PlainCopy;
 use skep_model::data::backup::{BackupRun, BackupTarget, Protection, RunStatus, Stage, TargetSlot, Work};
 use skep_model::id::base36_25;
 use skep_model::resource::Resource;
@@ -23,6 +25,8 @@ pub(super) struct Scene<'a> {
     pub(super) plan: &'a mut Plan,
     pub(super) uses: &'a Uses,
     pub(super) records: &'a mut Records,
+    /// The volumes without a home, by the names of their repositories.
+    pub(super) plain: &'a BTreeMap<String, PlainCopy>,
     pub(super) histories: Histories,
     pub(super) ids: &'a mut dyn IdSource,
     pub(super) slot: TargetSlot,
@@ -49,7 +53,18 @@ impl Scene<'_> {
     }
 
     pub(super) fn protection(&self, name: &str) -> Option<Protection> {
-        crate::volumes::policies::protection(self.view, self.uses, name)
+        match self.plain.get(name) {
+            Some(copy) => Some(copy.policy.clone()),
+            None => crate::volumes::policies::protection(self.view, self.uses, name),
+        }
+    }
+
+    /// The node that is up and has the data of this repository.
+    pub(super) fn holder(&self, name: &str) -> Option<&NodeId> {
+        match self.plain.get(name) {
+            Some(copy) => Some(&copy.node).filter(|node| is_ready(self.view, node)),
+            None => self.records.get(name).filter(|volume| volume.is_at_hand(self.view))?.status.home.node(),
+        }
     }
 
     /// A manager that can take an order.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_access::PlainCopy;
 use skep_model::data::backup::policy::{CONSISTENCY_LABEL, DEFAULT_MAX_PAUSE, DUMP};
 use skep_model::data::backup::{
     BackupHistory, Details, Job, Lineage, MAX_VOLUMES_PER_RUN, Method, Part, SWARM_STATE, subject,
@@ -11,7 +12,7 @@ use skep_model::data::volume::Marker;
 use skep_model::data::volume::claims::VolumeClaim;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
 use skep_model::services::task::TaskState;
-use skep_model::{NodeId, ServiceId};
+use skep_model::{NodeId, ServiceId, VolumeId};
 
 use super::run::{GivenUp, Run, Scene};
 use super::{progress, releases};
@@ -53,7 +54,10 @@ fn paused_group_members(scene: &Scene<'_>, name: &str) -> Vec<String> {
 pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, names: &BTreeSet<String>, is_saving_state: bool) {
     let wanted = wanted_by_stack(scene);
     for name in names.iter().filter(|name| *name != SWARM_STATE) {
-        let part = volume_part(scene, run, name, names, &wanted);
+        let part = match scene.plain.get(name) {
+            Some(copy) => plain_part(scene, name, copy),
+            None => volume_part(scene, run, name, names, &wanted),
+        };
         add(scene, run, name, part);
     }
     if names.contains(SWARM_STATE) || (!run.status.parts.is_empty() && !is_saving_state) {
@@ -68,7 +72,7 @@ pub(super) fn add_on_manager(scene: &mut Scene<'_>, run: &mut Run, name: &str, j
 }
 
 /// The details that every snapshot has.
-fn details(scene: &Scene<'_>, name: &str) -> Details {
+pub(super) fn details(scene: &Scene<'_>, name: &str) -> Details {
     let last_good = scene.histories.get(name).and_then(|history| history.last_good.as_ref());
     let misdated = last_good.filter(|last| last.moment > scene.plan.now() && scene.view.has_full_backups());
     let supersedes = Vec::from_iter(misdated.map(|last| last.id.clone()));
@@ -101,6 +105,21 @@ pub(super) fn home_of(scene: &Scene<'_>, name: &str) -> Result<(NodeId, Marker, 
     }
 }
 
+/// The swarm does not know the writers of a volume without a home, so its host freezes whatever writes to it.
+fn plain_part(scene: &Scene<'_>, name: &str, copy: &PlainCopy) -> Result<Part, String> {
+    let node = scene.holder(name).ok_or_else(|| format!("{} is down", scene.view.node_name(&copy.node)))?;
+    let job = Job::Save {
+        marker: Marker::staged(VolumeId::from_bits(0)),
+        is_plain: true,
+        method: Method::Paused { max_pause: DEFAULT_MAX_PAUSE },
+        details: Details { stack: copy.stack.clone(), ..details(scene, name) },
+        commands: BTreeMap::new(),
+        dump_bytes: None,
+        had_files: false,
+    };
+    Ok(Part { node: node.clone(), job, has_begun: false })
+}
+
 fn volume_part(
     scene: &Scene<'_>,
     run: &Run,
@@ -121,7 +140,7 @@ fn volume_part(
         release: releases::release_of(scene, name),
         stack,
         companions: paused_group_members(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
-        is_extra: is_new_format && (run.spec.is_extra || !is_named),
+        is_extra: is_new_format && !run.spec.is_local && (run.spec.is_extra || !is_named),
         folder,
         excluded: scene.protection(name).map(|policy| policy.excluded).unwrap_or_default(),
         ..details(scene, name)
@@ -133,9 +152,14 @@ fn volume_part(
     let commands = policies::commands(scene.view, scene.uses, name);
     let is_down =
         |service: &ServiceId| scene.view.tasks_of_service(service).all(|task| task.status.state != TaskState::Running);
+    let is_for_others = details.is_extra || run.spec.is_local;
     let method = match policies::method(scene.uses, name) {
         // The deploy may be the one that mends the database.
-        Method::Hook { ref service, .. } if details.is_extra && is_down(service) => {
+        Method::Hook { ref service, .. } if is_for_others && is_down(service) => {
+            Method::Paused { max_pause: DEFAULT_MAX_PAUSE }
+        }
+        // The output of the owner's own hook may not load, and a local snapshot is there only to be restored.
+        Method::Hook { .. } if run.spec.is_local && !policies::is_own_dump(scene.uses, name) => {
             Method::Paused { max_pause: DEFAULT_MAX_PAUSE }
         }
         method => method,
@@ -145,7 +169,7 @@ fn volume_part(
     if matches!(method, Method::Hook { .. }) && policies::is_own_dump(scene.uses, name) {
         details.labels.insert(CONSISTENCY_LABEL.to_owned(), DUMP.to_owned());
     }
-    let job = Job::Save { marker, method, details, commands, dump_bytes, had_files };
+    let job = Job::Save { marker, is_plain: false, method, details, commands, dump_bytes, had_files };
     Ok(Part { node, job, has_begun: false })
 }
 

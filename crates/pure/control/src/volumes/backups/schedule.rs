@@ -128,6 +128,9 @@ fn is_first_due(scene: &mut Scene<'_>, name: &str, history: &BackupHistory) -> b
     if !is_own_target || history.last_good.is_some() || history.failure.is_some() || history.covered_until > since {
         return false;
     }
+    if scene.plain.contains_key(name) {
+        return scene.plan.has_come(since.plus(SERVER_START)) && scene.holder(name).is_some();
+    }
     let Some(volume) = scene.records.get(name).filter(|it| it.is_at_hand(view) && !it.is_getting_other_data()) else {
         return false;
     };
@@ -147,6 +150,9 @@ fn is_first_due(scene: &mut Scene<'_>, name: &str, history: &BackupHistory) -> b
 }
 
 fn circle(scene: &Scene<'_>, name: &str) -> Circle {
+    if let Some(copy) = scene.plain.get(name) {
+        return copy.stack.clone().map_or_else(|| Circle::Group(copy.volume.clone()), Circle::Stack);
+    }
     let Some(volume) = scene.records.get(name) else { return Circle::SwarmState };
     match stack_of(scene.uses, volume) {
         Some(stack) => Circle::Stack(stack),
@@ -164,7 +170,7 @@ fn is_due(scene: &mut Scene<'_>, name: &str, history: &BackupHistory) -> bool {
     if is_first_due(scene, name, history) {
         return true;
     }
-    let is_at_hand = name == SWARM_STATE || scene.records.get(name).is_some_and(|volume| volume.is_at_hand(scene.view));
+    let is_at_hand = name == SWARM_STATE || scene.holder(name).is_some();
     let retry_at = history.failure.as_ref().and_then(|failure| failure.retry_at).filter(|_| is_at_hand);
     // The time of a snapshot from the future would hide that later backups are missing.
     let is_misdated = history.last_good.as_ref().is_some_and(|last| last.is_from_future(scene.plan.now()));

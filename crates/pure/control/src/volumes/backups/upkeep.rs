@@ -33,7 +33,7 @@ fn node_for(scene: &Scene<'_>, name: &str) -> Option<NodeId> {
     if name == SWARM_STATE {
         return scene.manager();
     }
-    scene.records.get(name).filter(|volume| volume.is_at_hand(scene.view))?.status.home.node().cloned()
+    scene.holder(name).cloned()
 }
 
 /// After a failure the test restore is repeated, so that nothing old is removed while new snapshots cannot be restored.

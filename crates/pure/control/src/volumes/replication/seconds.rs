@@ -82,7 +82,7 @@ pub(super) fn replace(volume: &mut Record, pair: &mut Pair, node: NodeId, now: T
     let spent = &mut volume.status.spent;
     pair.replaced.retain(|old| spent.iter().any(|copy| copy.key == old.key));
     if let Some(old) = pair.second.replace(PairSide { node, key }) {
-        spent.push(SpentCopy { node: old.node.clone(), key: old.key.clone(), kept_until: Some(now.plus(SPENT_KEPT)) });
+        spent.push(SpentCopy::new(old.node.clone(), old.key.clone(), Some(now.plus(SPENT_KEPT))));
         volume.status.replication.supersede([old.key.clone()]);
         pair.replaced.push(old);
     }

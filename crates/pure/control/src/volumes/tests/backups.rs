@@ -56,9 +56,17 @@ impl World {
         self.try_apply(Batch::new(self.now, vec![Change::Migrate]).needing(Format::NEWEST)).unwrap();
     }
 
-    fn set_target(&mut self, folder: &str, schedule: Option<&str>) {
+    pub(super) fn set_target(&mut self, folder: &str, schedule: Option<&str>) {
         let (target, schedule) = (Target::Folder(folder.to_owned()), schedule.map(|text| text.parse().unwrap()));
-        let target = BackupTarget { target, key: key(), schedule, retention: Retention::USUAL, was_empty: false };
+        let is_schedule_off = schedule.is_none() && self.view().format() >= Format::FIFTH;
+        let target = BackupTarget {
+            target,
+            key: key(),
+            schedule,
+            retention: Retention::USUAL,
+            was_empty: false,
+            is_schedule_off,
+        };
         self.now = self.now.plus(SECOND);
         self.apply(self.view().delete::<BackupTarget>(ONLY).into_iter().collect());
         self.apply(vec![self.view().put(Resource::new(ONLY, target))]);
@@ -99,7 +107,7 @@ impl World {
         self.settle();
     }
 
-    fn save(&mut self, volume: &str) {
+    pub(super) fn save(&mut self, volume: &str) {
         let mut snapshot = snapshot(self.now);
         if let Some((_, Job::Save { details, .. } | Job::SaveState { details })) = self.job(volume) {
             snapshot.details = details;
@@ -119,7 +127,7 @@ impl World {
         self.report_job(volume, JobState::Done(JobResult::Tidied { kept: 1, removed: 0, is_append_only: false }));
     }
 
-    fn pass_to_next_hour(&mut self) {
+    pub(super) fn pass_to_next_hour(&mut self) {
         let into_hour = Duration::from_secs(self.now.since(Timestamp::ZERO).as_secs() % 3600);
         self.pass(HOUR - into_hour);
     }

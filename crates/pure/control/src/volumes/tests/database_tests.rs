@@ -14,7 +14,7 @@ const MINUTE: Duration = Duration::from_mins(1);
 fn with_postgres() -> World {
     let mut world = swarm_with_target(2);
     world.use_newest_format();
-    world.disks.values_mut().for_each(|disk| disk.report.tests_databases = true);
+    world.disks.values_mut().for_each(|disk| disk.report.knows_new_jobs = true);
     world.database("db", "data", |spec| {
         label(spec, "skep.backup", "0 0 29 2 *");
         spec.task.container.image = "postgres".into();
@@ -90,6 +90,6 @@ fn a_tests_server_has_no_network_and_no_data_of_production_and_holds_no_backup_u
 #[test]
 fn a_host_of_the_last_release_gets_no_test() {
     let mut world = with_postgres();
-    world.disks.values_mut().for_each(|disk| disk.report.tests_databases = false);
+    world.disks.values_mut().for_each(|disk| disk.report.knows_new_jobs = false);
     assert!(!is_tested_after_backup(&mut world));
 }

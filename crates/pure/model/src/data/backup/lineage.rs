@@ -38,11 +38,11 @@ impl Lineage {
     }
 }
 
-/// Returns the snapshots of one repository that skep made, that hold something and whose time can be true, the newest
-/// first. A time is wrong if it is ahead of `now`, or after that of a snapshot which the same swarm made later.
+/// Returns the snapshots of one repository that skep made, that hold data in use, and whose time can be true, the
+/// newest first. A time is wrong if it is ahead of `now`, or after that of a snapshot which the same swarm made later.
 pub fn dependable(snapshots: &[Snapshot], now: Timestamp) -> Vec<&Snapshot> {
     let mut found = Vec::from_iter(snapshots.iter().filter(|it| it.consistency.is_some() && !it.is_hollow()));
-    found.retain(|snapshot| !snapshot.is_from_future(now));
+    found.retain(|snapshot| !snapshot.is_from_future(now) && !snapshot.details.is_set_aside);
     let superseded = BTreeSet::from_iter(found.iter().flat_map(|snapshot| &snapshot.details.supersedes));
     found.retain(|snapshot| !superseded.contains(&snapshot.id));
     found.sort_by_key(|snapshot| snapshot.moment);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Snapshot;
-use crate::Timestamp;
+use crate::{NodeId, Timestamp};
 
 /// The resource has the name of the deploy's revision, which owns it. Retention keeps its snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,4 +16,13 @@ pub struct ReleaseBackup {
     pub target_since: Timestamp,
     /// By volume.
     pub snapshots: BTreeMap<String, Snapshot>,
+    /// Only for local snapshots, which no target has: the node of each (ADR 0064).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub nodes: BTreeMap<String, NodeId>,
+}
+
+impl ReleaseBackup {
+    pub fn is_local(&self) -> bool {
+        !self.nodes.is_empty()
+    }
 }

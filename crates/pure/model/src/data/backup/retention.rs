@@ -68,11 +68,12 @@ impl Retention {
         ]
     }
 
-    /// Returns the snapshots to remove, newest first. These stay whatever the rule says:
+    /// Returns the snapshots to remove. These stay whatever the rule says:
     ///
     /// - the newest snapshot, the newest one that is not `live`, and the newest one that is not empty;
     /// - those whose ids are in `keep`, and those that prove the time of another wrong;
     /// - those of the last day, unless they are scheduled or requested, and the user has chosen the retention;
+    /// - those of data that was set aside, as far as the rule keeps them among themselves. They push out no others;
     /// - those that skep did not make, or that have another [owner](super::Details::owner);
     /// - those dated after `now`. They count for no rule, so a wrong clock cannot push out the real ones;
     /// - those that the rule keeps without the last day's, if these follow a long gap. The clock may be ahead now.
@@ -92,6 +93,8 @@ impl Retention {
         candidates.sort_by(|a, b| (b.moment, &b.id).cmp(&(a.moment, &a.id)));
 
         let mut kept: BTreeSet<&String> = keep.iter().collect();
+        let set_aside = Vec::from_iter(candidates.extract_if(.., |it| it.details.is_set_aside));
+        kept.extend(self.kept_of(&set_aside));
         let own = Vec::from_iter(candidates.iter().copied().filter(|it| !it.details.is_extra && !it.is_hollow()));
         kept.extend(self.kept_of(&candidates).into_iter().chain(self.kept_of(&own)));
         kept.extend([&candidates, &own].into_iter().flat_map(|all| self.kept_of(before_a_jump(all, now))));
@@ -103,7 +106,7 @@ impl Retention {
         kept.extend(candidates.iter().filter(|it| it.details.supersedes.iter().any(exists)).map(|it| &it.id));
         let consistent = candidates.iter().find(|snapshot| snapshot.consistency != Some(Consistency::Live));
         kept.extend(consistent.map(|snapshot| &snapshot.id));
-        candidates.into_iter().filter(|snapshot| !kept.contains(&snapshot.id)).collect()
+        candidates.into_iter().chain(set_aside).filter(|snapshot| !kept.contains(&snapshot.id)).collect()
     }
 
     /// Returns the ids that the counts keep. The newest candidate comes first.
@@ -238,6 +241,18 @@ mod tests {
         let mut all = snapshots(&hours);
         all[2..].iter_mut().for_each(|snapshot| snapshot.details.is_extra = true);
         assert_eq!(kept(Retention { last: 1, ..Retention::default() }, &all, &[]), [hours[1], hours[3]]);
+    }
+
+    #[test]
+    fn snapshots_of_set_aside_data_count_among_themselves_and_are_never_the_newest() {
+        let hours = ["2026-01-01T00", "2026-01-02T00", "2026-01-03T00", "2026-01-04T00"];
+        let mut all = snapshots(&hours);
+        for index in [0, 3] {
+            all[index].details.is_set_aside = true;
+        }
+        assert_eq!(kept(Retention { last: 2, ..Retention::default() }, &all, &[]), hours);
+        assert_eq!(kept(Retention { last: 1, ..Retention::default() }, &all, &[]), hours[2..]);
+        assert_eq!(super::super::dependable(&all, moment("2026-06-01T00"))[0].id, hours[2]);
     }
 
     #[test]

@@ -33,6 +33,9 @@ pub struct BackupRun {
     /// True if the backup is made for a deploy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_extra: bool,
+    /// True if it makes or restores local snapshots, and needs no target (ADR 0064).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_local: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +53,8 @@ pub enum Work {
     Upkeep(String),
     /// Has a temporary server open the last backup of this volume.
     DatabaseTest(String),
+    /// Backs up data of this volume that is set aside, so that its node can delete it.
+    SaveSetAside(String),
     /// Puts one file or folder of a snapshot back into the volume, while its tasks run.
     RestorePath { volume: String, snapshot: String, path: String },
     /// Loads images on a manager, from which the other nodes get them.
@@ -70,6 +75,9 @@ pub struct Restoration {
     /// Present for a preview's copy, which gets neither the files at these paths nor any `.env`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub private_files: Option<BTreeSet<String>>,
+    /// Present for a local snapshot: the node that has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_on: Option<NodeId>,
 }
 
 /// A copy of a database's service that no client can reach. It starts on an empty volume and loads a dump, and its
@@ -119,7 +127,7 @@ impl Loader {
 impl Restoration {
     /// A restore of the snapshot's files into a volume.
     pub fn new(from: &str, snapshot: Snapshot) -> Self {
-        Self { from: from.to_owned(), snapshot, folder: None, loader: None, private_files: None }
+        Self { from: from.to_owned(), snapshot, folder: None, loader: None, private_files: None, kept_on: None }
     }
 }
 
@@ -166,6 +174,9 @@ pub enum Job {
     /// Backs up the volume, which must have this marker.
     Save {
         marker: Marker,
+        /// True for a volume without a home. It must have no marker, and `marker` means nothing.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_plain: bool,
         method: Method,
         details: Details,
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -176,6 +187,12 @@ pub enum Job {
         /// True for a folder of the host that must not be empty, as it is if its disk is not mounted.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         had_files: bool,
+    },
+    /// Backs up the copy that is set aside under this key. It was the volume's data until `moment`.
+    SaveSetAside {
+        key: String,
+        moment: Timestamp,
+        details: Details,
     },
     /// Backs up the state that this manager has, and the images that only nodes have. It takes no part in the stages.
     SaveState {
@@ -230,6 +247,7 @@ impl BackupRun {
             slot: TargetSlot::First,
             accepts_smaller: false,
             is_extra: false,
+            is_local: false,
         }
     }
 }
@@ -241,7 +259,7 @@ impl Work {
 
     /// Whether it needs only the repository, and leaves the volume alone.
     pub fn is_chore(&self) -> bool {
-        matches!(self, Self::Upkeep(_) | Self::DatabaseTest(_))
+        matches!(self, Self::Upkeep(_) | Self::DatabaseTest(_) | Self::SaveSetAside(_))
     }
 
     /// The volumes whose data it replaces.
@@ -254,9 +272,10 @@ impl Work {
         match self {
             Self::Backup(names) => names.iter().map(String::as_str).collect(),
             Self::Restore { volumes, .. } => volumes.keys().map(String::as_str).collect(),
-            Self::Upkeep(name) | Self::DatabaseTest(name) | Self::RestorePath { volume: name, .. } => {
-                BTreeSet::from([name.as_str()])
-            }
+            Self::Upkeep(name)
+            | Self::DatabaseTest(name)
+            | Self::SaveSetAside(name)
+            | Self::RestorePath { volume: name, .. } => BTreeSet::from([name.as_str()]),
             Self::RestoreImages(_) => BTreeSet::from([IMAGES]),
         }
     }

@@ -9,8 +9,8 @@ use super::replication::{BlockCopy, DrbdSupport};
 use super::search::SearchAnswer;
 use super::writers::PlainWriter;
 use super::{Marker, StandbyCopy};
-use crate::Timestamp;
 use crate::data::job_state::JobState;
+use crate::{Labels, Timestamp};
 
 /// Limit of entries in each table of a report. A host with more volumes leaves out those without a marker first.
 pub const MAX_REPORTED: usize = 2_000;
@@ -32,9 +32,12 @@ pub struct HostVolumes {
     /// Folders to which containers of `docker compose up` could write here, the newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub compose_folders: Vec<ComposeFolder>,
-    /// False for a host of release 0.4.0, which does not know [`crate::data::backup::DatabaseTest`].
+    /// False for a host of release 0.4.0, which can neither test a database nor back up a copy that is set aside.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub tests_databases: bool,
+    pub knows_new_jobs: bool,
+    /// Bytes that the volumes' disk can take before a clean-up begins, to a tenth. A host of 0.4.0 does not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub room_bytes: Option<u64>,
     /// Files that release 0.2.0 renamed in a volume, by the volume's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replaced: BTreeMap<String, ReplacedFiles>,
@@ -80,8 +83,21 @@ pub struct LocalVolume {
     pub is_empty: bool,
     /// Value of its stack label, or empty.
     pub stack: String,
-    /// Space that it takes. Only volumes with a marker are measured, and only now and then.
+    /// Space that it takes, or the host's folder for which it stands. It is measured only now and then.
     pub bytes: Option<u64>,
+    /// Present if it has no marker, and its files are on the host's own disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plain: Option<PlainVolume>,
+}
+
+/// The facts that the backup of a volume without a home needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlainVolume {
+    /// The Compose project that made it, or empty.
+    pub project: String,
+    /// Its labels on the schedule and the retention of backups.
+    pub labels: Labels,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,6 +22,7 @@ impl Swarm {
     fn set_target(&mut self, schedule: Option<&str>) {
         let target = BackupTarget {
             was_empty: false,
+            is_schedule_off: false,
             target: Target::Folder("/backups".into()),
             key: RecoveryKey::new([1; 32]),
             schedule: schedule.map(|text| text.parse().unwrap()),

@@ -61,7 +61,7 @@ impl State {
             if let Change::SetNodeStatus { node_id, status } = change
                 && status.state == NodeState::Down
             {
-                tracing::info!(node.id = %node_id, reason = status.message, "node is down");
+                tracing::info!(node.id = %node_id, reason = status.message, status.host_answers, "node is down");
             }
         }
         let key_is_gone = view.cluster().is_some_and(|c| c.gossip_key.is_none());

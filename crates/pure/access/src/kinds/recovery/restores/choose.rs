@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Timestamp;
-use skep_model::data::backup::{Lineage, SWARM_STATE, Snapshot, dependable};
+use skep_model::data::backup::{Lineage, SWARM_STATE, Snapshot, dependable, volume_of};
 
 use crate::facts::Listing;
 use crate::kinds::recovery::backups::list;
@@ -101,7 +101,8 @@ impl<'a> Catalog<'a> {
     fn groups(&self, wanted: Option<&str>) -> Result<Vec<Vec<&'a str>>> {
         let mut stacks = BTreeMap::<&str, Vec<&str>>::new();
         let mut alone = Vec::new();
-        for (&name, listing) in &self.listings {
+        // A node's own copy is restored only under a new name.
+        for (&name, listing) in self.listings.iter().filter(|(name, _)| volume_of(name) == **name) {
             // Only the name of an unreadable repository hints at its stack.
             if listing.problem.is_some() && wanted.is_none_or(|stack| name.starts_with(&format!("{stack}_"))) {
                 self.check_readable(name)?;

@@ -206,7 +206,8 @@ fn rolled_back(view: &View) -> BTreeMap<&str, (Timestamp, &str)> {
             .rollout
             .as_ref()
             .map(|it| it.since))?;
-        Some(volumes.iter().map(move |(name, source)| (name.as_str(), (at, source.snapshot.id.as_str()))))
+        let in_target = volumes.iter().filter(|(_, source)| source.kept_on.is_none());
+        Some(in_target.map(move |(name, source)| (name.as_str(), (at, source.snapshot.id.as_str()))))
     };
     view.all::<Stack>().filter_map(of_stack).flatten().collect()
 }

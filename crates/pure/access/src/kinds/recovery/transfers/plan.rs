@@ -281,7 +281,7 @@ fn check_fillable(view: &View, to: &Destination) -> Verdict {
     if !holders.is_empty() && !to.replaces && !is_repeated {
         return Err(format!(
             "it has data on {}, or a running container there may write some. Choose another name, or add --give-up \
-             {name}, which restarts its tasks and sets any data aside for a day",
+             {name}, which restarts its tasks and sets any data aside",
             list(holders.iter().map(|node| hostname(view, node)))
         ));
     }

@@ -315,7 +315,7 @@ fn compare(
         plan.notes.push(format!("{kept} is missing here and ignored by git, so it stays in {volume}."));
     }
     if !replaced.is_empty() {
-        let undo = format!("For a day, `skep volume undo {}` brings the volume back as it is now", tree.volume);
+        let undo = format!("`skep volume undo {}` brings the volume back as it is now", tree.volume);
         plan.changes.push(format!("In {volume}, the local state replaces {}. {undo}.", shown(tree, replaced)));
         plan.copies.push(tree.volume.clone());
     }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use skep_model::COMPOSE_PROJECT_LABEL;
 use skep_model::deploys::validate;
 use skep_model::monitoring::verdict::CHECK_LABEL;
 use skep_model::networking::encryption::OverlayEncryption;
@@ -20,8 +21,6 @@ use skep_routes::selection::route_definitions;
 use super::Sealer;
 use crate::kinds::stacks::previews::services::{drop_automation, is_harmless, mark_volumes};
 use crate::privilege::{Boundary, ContainerPrivilege, Privilege};
-
-const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 
 impl Sealer<'_> {
     /// The error is the rest of a sentence that begins with the service's name.
