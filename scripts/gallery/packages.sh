@@ -31,14 +31,29 @@ make_base() {
     cp /etc/hosts "$root/etc"
 }
 
-make_postgres17() {
+# The official images sort text as en_US does, and run under any user id.
+around_postgres() {
     user postgres 999 /var/lib/postgresql
     mkdir -p "$root/etc/postgresql-common"
     echo 'create_main_cluster = false' >"$root/etc/postgresql-common/createcluster.conf"
-    debian postgresql-17
+    echo 'en_US.UTF-8 UTF-8' >"$root/etc/locale.gen"
+    debian locales libnss-wrapper xz-utils zstd "$@"
 }
-make_postgres18() { user postgres 999 /var/lib/postgresql && conda postgresql=18; }
-make_mariadb() { user mysql 999 /var/lib/mysql && debian mariadb-server && rm -r "$root"/var/lib/mysql/*; }
+make_postgres17() { around_postgres postgresql-17; }
+make_postgis17() { around_postgres postgresql-17 postgresql-17-postgis-3{,-scripts}; }
+make_pgvector17() { around_postgres postgresql-17 postgresql-17-pgvector; }
+make_postgres18() { around_postgres; conda postgresql=18; }
+make_postgis18() { around_postgres; conda postgresql=18 postgis=3.6; }
+make_pgvector18() { around_postgres; conda postgresql=18 pgvector; }
+
+around_mysql() {
+    user mysql 999 /var/lib/mysql
+    debian tzdata bzip2 xz-utils zstd "$@"
+}
+make_mariadb() { around_mysql mariadb-server mariadb-backup pwgen; rm -r "$root"/var/lib/mysql/*; }
+make_mysql() { around_mysql; conda mysql-{server,client}=8.4; }
+make_mysql9() { around_mysql; conda mysql-{server,client}=9.6; }
+
 make_redis() { user redis 999 /data && debian redis-server; }
 make_nginx() { debian nginx; }
 make_wordpress() { debian wordpress wordpress-theme-twentytwentyfive apache2 libapache2-mod-php php-xml; }
@@ -49,14 +64,17 @@ make_buildbot() { pypi buildbot buildbot-worker buildbot-www; }
 make_meilisearch() { conda meilisearch; }
 make_mongo() {
     user mongodb 999 /data/db
+    debian numactl
     conda mongodb=8.0 mongo-tools nodejs=22
     "$root/opt/conda/bin/node" "$root/opt/conda/bin/npm" install --global --silent --omit optional --prefix "$root/opt/conda" mongosh
 }
 
-# root_of NAME: makes $ROOTS/NAME.tar, unless it exists.
+# root_of NAME: makes $ROOTS/NAME.tar, unless the same recipe has made it.
 root_of() {
-    local root=$ROOTS/$1
-    [ ! -e "$root.tar" ] || return 0
+    local root=$ROOTS/$1 recipe
+    recipe=$(declare -f "make_$1")
+    [[ $recipe != *around_* ]] || recipe+=$(declare -f "$(grep -o 'around_[a-z]*' <<<"$recipe")")
+    [ ! -e "$root.tar" ] || [ "$(cat "$root.recipe" 2>/dev/null)" != "$recipe" ] || return 0
     [ "$1" = base ] || root_of base
     say "making the image $1 from packages"
     rm -rf --one-file-system "$root"
@@ -69,5 +87,6 @@ root_of() {
     [ "$1" = base ] || unneeded+=(--exclude='./var/lib/apt/lists/*')
     tar -C "$root" "${unneeded[@]}" -cf "$root.new" .
     mv "$root.new" "$root.tar"
+    echo "$recipe" >"$root.recipe"
     rm -rf --one-file-system "$root"
 }

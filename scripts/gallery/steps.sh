@@ -56,13 +56,13 @@ failed_version() {
         4) skep rollback "$STACK" ;;
         *) fail "the deploy of a broken image has exited with $status" ;;
     esac
-    use_image "$MAIN" "$(image_of "$MAIN")-next"
+    use_version next
 }
 
 rollback_with_data() {
     [ -n "$HAS_VOLUMES" ] || { skip; return; }
     skep rollback "$STACK" "$revision_before" --with-data --yes
-    use_image "$MAIN" "$(image_of "$MAIN")"
+    use_version
     expected=$count_before
 }
 
@@ -90,17 +90,31 @@ restore() {
     expected=$count_before
 }
 
-dump() {
-    [ -n "${DATABASE:-}" ] || { skip; return; }
+make_dump() {
     echo "services: {$DATABASE: {deploy: {labels: {skep.backup.consistency: dump}}}}" >dump.yaml
     deploy -f compose.yaml -f compose.override.yaml -f dump.yaml
     skep backup now --stack "$STACK"
     skep backup ls --format '{{.Consistency}}' | grep hook
-    soon has_proved 'dump loaded'
+}
+
+restore_dump() {
     write
     skep backup restore --stack "$STACK" --yes
     has_all_data
     deploy
+}
+
+dump() {
+    [ -n "${DATABASE:-}" ] || { skip; return; }
+    make_dump
+    soon has_proved 'dump loaded'
+    restore_dump
+}
+
+# A further step after a major version, whose server has other defaults and other tools.
+dump_of_new_version() {
+    make_dump
+    restore_dump
 }
 
 preview() {

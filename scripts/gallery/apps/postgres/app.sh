@@ -1,9 +1,9 @@
 # shellcheck shell=bash disable=SC2016,SC2034,SC2154
-TEMPLATE=postgres MAIN=db PASSWORD=DB_PASSWORD DATABASE=db
+. "$GALLERY/apps/postgres/common.sh"
+TEMPLATE=postgres
 IMAGES=(postgres17=postgres:17 postgres18=postgres:18)
 FURTHER_STEPS=(bad_releases major_version)
 
-sql() { inside db sh -c 'PGPASSWORD=$(cat /run/secrets/db_password) psql -qAt -h db -U app -c "$0"' "$1"; }
 # Like PostGIS, the images make a template at their first start, and like Supabase a role with a schema.
 before_deploy() {
     local image first='CREATE DATABASE template_maps IS_TEMPLATE true; CREATE ROLE apps; CREATE SCHEMA AUTHORIZATION apps;'
@@ -84,7 +84,7 @@ END
     ! skep deploy </dev/null || fail "the upgrade has needed no consent"
     has_all_data
     deploy --yes
-    [[ $(sql 'SHOW server_version') = 18* ]] || fail "the server is not version 18"
+    has_version 18 || fail "the server is not version 18"
     [ "$(sql 'SHOW work_mem')" = 9MB ] || fail "the setting of ALTER SYSTEM is lost"
     has_all_data
     acknowledged=$(skep logs --no-log-prefix writer | sed -n 's/^has //p' | sort)
@@ -94,13 +94,13 @@ END
     ! skep rollback "$STACK" "$before" || fail "version 17 was started on the files of 18"
     skep rollback "$STACK" "$before" --with-data --yes | tee rollback.log
     grep -q 'written since' rollback.log || fail "the rollback does not name the writes that it sets aside"
-    [[ $(sql 'SHOW server_version') = 17* ]] || fail "the server is not version 17"
+    has_version 17 || fail "the server is not version 17"
 
     # A deploy that fails after the move takes only the other services back.
     before=$(revision)
     sed -i 's/export PGPASSWORD/exit 1; &/' compose.override.yaml
     ! deploy --yes || fail "a writer that exits was deployed"
-    [[ $(sql 'SHOW server_version') = 18* ]] || fail "the server has not kept version 18"
+    has_version 18 || fail "the server has not kept version 18"
     inside writer true || fail "the old writer does not run"
     skep rollback "$STACK" "$before" --with-data --yes
 }

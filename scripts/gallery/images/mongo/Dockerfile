@@ -1,6 +1,8 @@
 FROM packages/mongo
 COPY common mongo/docker-entrypoint.sh /usr/local/bin/
-ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/opt/conda/bin HOME=/data/db MONGO_VERSION=8.0
+# The official image also sets GLIBC_TUNABLES=glibc.pthread.rseq=0, with which this release refuses new kernels.
+ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/opt/conda/bin HOME=/data/db \
+    MONGO_PACKAGE=mongodb-org MONGO_MAJOR=8.0 MONGO_VERSION=8.0.0
 RUN install -d -o mongodb -g mongodb /data/configdb && mkdir /docker-entrypoint-initdb.d
 VOLUME ["/data/db", "/data/configdb"]
 EXPOSE 27017

@@ -1,0 +1,3 @@
+#!/bin/sh
+echo "the shop's database starts"
+exec docker-entrypoint.sh "$@"
