@@ -15,7 +15,7 @@ pub(crate) const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// A longer gap between two answers is a pause of the manager or of this process, and no time at fault.
 const LONGEST_POLL: Duration = Duration::from_secs(5);
 /// Time that started tasks must last.
-const LASTING: Duration = Duration::from_secs(5);
+pub(crate) const LASTING: Duration = Duration::from_secs(5);
 /// A fault from before the command, or a program that exits until its database answers, needs this time to pass. It is
 /// a sum, because a crash loop looks like a good start between two crashes.
 const FAULT_TIME: Duration = Duration::from_secs(60);

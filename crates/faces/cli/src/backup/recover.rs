@@ -12,6 +12,7 @@ use skep_model::monitoring::overview::{JobRowState, RecoveryRow};
 use skep_model::text::plain;
 
 use crate::api::Api;
+use crate::comeback::LASTING;
 use crate::credentials::Credentials;
 use crate::swarm_backup::{HostArgs, RECOVERY, REHEARSAL};
 use crate::volume::progress::{Display, Poller, Step};
@@ -81,12 +82,17 @@ impl RecoverArgs {
 async fn follow(api: &Api, patience: Duration) -> anyhow::Result<RecoveryRow> {
     let mut poller = Poller::new(api, RECOVERY.to_owned());
     let mut display = Display::new(false);
-    let mut fetched_at = None;
+    let (mut fetched_at, mut back_since) = (None, None);
     loop {
         let row: RecoveryRow = poller.next().await.context("cannot follow the recovery: repeat this command")?;
-        if !row.fetching
-            && (row.starting.is_empty() || fetched_at.get_or_insert_with(Instant::now).elapsed() > patience)
-        {
+        // As after a restore, a database may still replay its log, or a program may crash on its data.
+        let is_back = !row.fetching && row.starting.is_empty();
+        back_since = is_back.then(|| back_since.unwrap_or_else(Instant::now));
+        let has_ended = match back_since {
+            Some(since) => since.elapsed() > LASTING,
+            None => !row.fetching && fetched_at.get_or_insert_with(Instant::now).elapsed() > patience,
+        };
+        if has_ended {
             return Ok(row);
         }
         let jobs = row.jobs.iter().filter(|job| job.state != JobRowState::Done).map(runs::step);
