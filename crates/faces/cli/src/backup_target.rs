@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use hyper::StatusCode;
 use skep_api::backup::{KeyChange, SetTargetRequest, TargetSet};
 use skep_api::volume_home::Effect;
-use skep_model::data::backup::{RecoveryKey, check_word};
+use skep_model::data::backup::{RecoveryKey, check_word, later_folder};
 use skep_model::monitoring::overview::{BackupStatus, TargetRow};
 
 use crate::api::{Api, refusal};
@@ -51,8 +51,8 @@ pub enum TargetCommand {
     },
     /// Put all backups under a new recovery key, and print it; the old key is not needed
     ///
-    /// Do this if the key is lost, or if somebody who knew it has left. In the second case, change the target's
-    /// credentials too. Another swarm that uses the target then needs the new key.
+    /// Do this if the key is lost, or if somebody who knew it has left. The next backup uploads all data again, so that
+    /// the old key opens none of it. Another swarm that uses the target then needs the new key.
     ChangeKey,
     /// Stop using the target; the backups in it stay
     #[command(visible_alias = "remove")]
@@ -127,7 +127,10 @@ pub(crate) async fn run(daemon: &Daemon, command: TargetCommand) -> anyhow::Resu
         TargetCommand::Rm { which, consent } => remove(&Api::of(daemon)?, which, &consent).await,
         TargetCommand::Password { volume, recovery_key_file } => {
             check_word("volume name", &volume, "._-")?;
-            println!("{}", read_recovery_key(&recovery_key_file)?.restic_password(&volume).expose());
+            let password = read_recovery_key(&recovery_key_file)?.restic_password(&volume);
+            println!("{}", password.expose());
+            let later = later_folder(&volume, &password);
+            eprintln!("If the target has the folder {later}, the newest backups are there, and not in {volume}.");
             Ok(())
         }
     }

@@ -210,9 +210,39 @@ test("a target is set, and a volume is backed up to it and restored", async () =
   await confirm();
   await sees(/Started from its backup \d+ \w+ ago/, "[aria-label=Data].good");
   await soon("skep stack ls | grep -c -e --try- | sed s/^/count=/", "count=0");
+});
+
+test("the key is replaced only once it is saved, also if the answer is lost, and the target is removed", async () => {
   await open("Backups");
   // The target is in use until the test restore of the swarm's state has ended.
   await soon("skep backup target inspect --format '{{if .SwarmState.TriedAt}}{{json .Job}}{{end}}'", "null");
+  const fingerprint = () => sh("skep backup target inspect --format '{{.KeyFingerprint}}'");
+  const before = fingerprint();
+  await press("Replace key of the backups");
+  await sees("uploads all its data again", "dialog");
+  const key = await page.locator("dialog pre").innerText();
+  await look("new-recovery-key");
+  await page.locator("dialog [type=submit]").click();
+  await page.locator("dialog input:invalid:focus").waitFor();
+  assert.equal(fingerprint(), before);
+
+  await page.evaluate(() => {
+    const { fetch } = window;
+    window.fetch = async (path, options) => {
+      const answer = await fetch(path, options);
+      if (!String(path).endsWith("/key")) return answer;
+      window.fetch = fetch;
+      throw new Error("The answer is lost.");
+    };
+  });
+  await page.getByLabel("I have saved the new key").check();
+  await confirm({}, "The manager does not answer.");
+  await sees(key, "dialog");
+  sh(`echo ${key} >key; skep backup recover $PWD/target --recovery-key-file key --dry-run`);
+  await confirm();
+  await sees("All backups have the new recovery key", ".toast");
+  assert.notEqual(fingerprint(), before);
+
   await press("Remove the target");
   await confirm();
   await sees("Nothing is backed up");

@@ -25,7 +25,8 @@ use crate::watch::Watch;
 
 pub(crate) struct Backend {
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) name: String,
+    /// The repository's folder in the target.
+    pub(crate) folder: String,
     pub(crate) watch: Watch,
     /// End of the time in which others respect the job's lock. `None` before it has one.
     locked_until: Mutex<Option<Timestamp>>,
@@ -51,10 +52,10 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    pub(crate) fn new(store: Arc<dyn Store>, name: &str, watch: &Watch) -> Self {
+    pub(crate) fn new(store: Arc<dyn Store>, folder: &str, watch: &Watch) -> Self {
         Self {
             store,
-            name: name.to_owned(),
+            folder: folder.to_owned(),
             watch: watch.clone(),
             locked_until: Mutex::default(),
             unindexed: Mutex::default(),
@@ -74,9 +75,9 @@ impl Backend {
     pub(crate) fn path(&self, kind: FileType, id: &Id) -> String {
         let hex = id.to_hex();
         match kind {
-            FileType::Config => format!("{}/config", self.name),
-            FileType::Pack => format!("{}/data/{}/{}", self.name, &hex[..2], hex.as_str()),
-            _ => format!("{}/{}/{}", self.name, kind.dirname(), hex.as_str()),
+            FileType::Config => format!("{}/config", self.folder),
+            FileType::Pack => format!("{}/data/{}/{}", self.folder, &hex[..2], hex.as_str()),
+            _ => format!("{}/{}/{}", self.folder, kind.dirname(), hex.as_str()),
         }
     }
 
@@ -86,7 +87,7 @@ impl Backend {
             let config = self.read(kind, &Id::default(), None)?;
             return Ok(config.map(|config| (Id::default(), config.len() as u32)).into_iter().collect());
         }
-        let files = self.store.files(&format!("{}/{}", self.name, kind.dirname()))?;
+        let files = self.store.files(&format!("{}/{}", self.folder, kind.dirname()))?;
         let ids = Vec::from_iter(files.iter().filter_map(|file| file.name.parse().ok().zip(file.size.try_into().ok())));
         if kind == FileType::Index {
             self.first_indexes.get_or_init(|| ids.clone());
@@ -197,7 +198,7 @@ impl Backend {
 
     /// Returns the paths of the files that jobs are writing, or were writing when they were killed.
     pub(crate) fn drafts(&self) -> Result<Vec<String>> {
-        let folder = format!("{}/{DRAFTS}", self.name);
+        let folder = format!("{}/{DRAFTS}", self.folder);
         Ok(self.store.files(&folder)?.iter().map(|draft| format!("{folder}/{}", draft.name)).collect())
     }
 
@@ -248,7 +249,7 @@ impl Backend {
             return cause;
         }
         if error.is_incorrect_password() {
-            return Error::new(ErrorKind::WrongKey, "the key does not open the repository");
+            return Error::wrong_key();
         }
         if let Some(pack) = self.lost_pack() {
             return Error::damaged(format!("{pack} is missing"));
@@ -269,7 +270,7 @@ fn to_rustic(error: Error) -> Box<RusticError> {
 
 impl ReadBackend for Backend {
     fn location(&self) -> String {
-        self.name.clone()
+        self.folder.clone()
     }
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {

@@ -16,6 +16,7 @@ use crate::job::{Backup, Event, Outcome, Phase, Progress, Repository, Source};
 use crate::lock::{Access, Lock};
 use crate::repository::Session;
 use crate::scratch::Scratch;
+use crate::series::Series;
 use crate::snapshot::{self, Archived, DATA_FOLDER};
 use crate::store::Store;
 use crate::volume::Volume;
@@ -81,14 +82,14 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn write(self, consistency: Consistency, save_data: Saver) -> Result<Outcome> {
         let watch = &self.context.watch;
-        let session = Session::open_for_backup(self.store, self.repository, watch)?;
+        let session = Series::open_for_backup(&self.store, self.repository, watch)?;
         let lock = Lock::take(&session, Access::Shared)?;
         let saved = save_data(&session).and_then(|(archived, moment)| {
             let mut backup = self.backup.clone();
             // The leader knows only the last snapshot with a wrong time.
             if !backup.details.supersedes.is_empty() {
-                let later = session
-                    .snapshots()?
+                let later = Series::open(&self.store, self.repository, watch)?
+                    .listing(Session::snapshots)?
                     .snapshots
                     .into_iter()
                     .filter(|it| it.moment > moment && it.details.swarm == self.backup.details.swarm);

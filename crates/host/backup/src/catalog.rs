@@ -12,27 +12,31 @@ use crate::job::{Listing, Outcome, Repository};
 use crate::lock::{Access, Lock};
 use crate::losses;
 use crate::repository::Session;
-use crate::store::{Store, check_repository_name, has_repository, repositories};
+use crate::series::Series;
+use crate::store::{Store, repositories};
 use crate::watch::Watch;
 
 /// Repositories that are read at the same time. Each snapshot is a request, so a listing mostly waits.
 const READERS: usize = 8;
 
-pub(crate) fn initialize(store: Arc<dyn Store>, repository: &Repository, watch: &Watch) -> Result<Outcome> {
-    let name = &repository.name;
-    check_repository_name(name)?;
-    let was_created = !has_repository(&*store, name)?;
-    let session = Session::open_or_create(store, repository, watch, &|store| match repositories(store)?.first() {
-        Some(other) => Err(Error::new(
-            ErrorKind::WrongKey,
-            format!("it has the repository {other} but no {name} to check the key with, so it may hold other backups"),
-        )),
-        None => Ok(()),
-    })?;
+pub(crate) fn initialize(store: &Arc<dyn Store>, repository: &Repository, watch: &Watch) -> Result<Outcome> {
+    let found = Series::find(store, repository, watch)?.and_then(|mut series| series.current.or(series.earlier.pop()));
+    let was_created = found.is_none();
+    let session = found.map_or_else(|| create_first(store, repository, watch), Ok)?;
     // A lock is written and removed even if another one refuses it.
     match Lock::take(&session, Access::Shared) {
         Err(error) if error.kind != ErrorKind::Locked => Err(error),
         _ => Ok(Outcome::Initialized { was_created }),
+    }
+}
+
+fn create_first(store: &Arc<dyn Store>, Repository { name, password }: &Repository, watch: &Watch) -> Result<Session> {
+    match repositories(&**store)?.iter().find(|other| *other != name) {
+        Some(other) => Err(Error::new(
+            ErrorKind::WrongKey,
+            format!("it has the repository {other} but no {name} to check the key with, so it may hold other backups"),
+        )),
+        None => Session::create(store.clone(), name, password, watch),
     }
 }
 
@@ -54,9 +58,9 @@ pub(crate) fn list(
     let next = || locked(&waiting).next();
     let read_all = || {
         while let Some(name) = next() {
-            let session = Session::open(store.clone(), &Repository::new(key, &name), watch);
+            let series = Series::open(store, &Repository::new(key, &name), watch);
             let listing =
-                session.and_then(|session| if name == IMAGES { whole_images(&session) } else { session.snapshots() });
+                series.and_then(|it| it.listing(if name == IMAGES { whole_images } else { Session::snapshots }));
             let listing = listing.map_err(|error| error.in_job(&format!("list the snapshots of {name} in {target}")));
             locked(&listings).insert(name, listing);
         }

@@ -101,6 +101,14 @@ impl Error {
         Self::new(ErrorKind::Damaged, message)
     }
 
+    pub(crate) fn wrong_key() -> Self {
+        Self::new(ErrorKind::WrongKey, "the key does not open the repository")
+    }
+
+    pub(crate) fn not_one_snapshot(count: usize, prefix: &str) -> Self {
+        Self::new(ErrorKind::NoSnapshot, format!("{count} snapshots have the id {prefix:?}"))
+    }
+
     pub(crate) fn internal(cause: impl fmt::Display) -> Self {
         Self::new(ErrorKind::Internal, cause.to_string())
     }

@@ -28,9 +28,10 @@ pub enum Action {
     Init { repository: Repository },
     /// Lists the snapshots of the repositories in `names`, or of all in the target if it is empty.
     Catalog { key: RecoveryKey, names: Vec<String> },
-    /// Lets `new` open all repositories of the target. With `ends_old`, no earlier key of the swarm opens them any
-    /// more.
-    ChangeKey { old: RecoveryKey, new: RecoveryKey, ends_old: bool },
+    /// Lets `new` open all repositories of the target. It refuses a key that they have had before.
+    AddKey { old: RecoveryKey, new: RecoveryKey },
+    /// Lets no other key of the swarm open them any more.
+    RemoveOtherKeys { key: RecoveryKey },
     /// Lists the keys that this one has replaced.
     FormerKeys { key: RecoveryKey },
     /// A missing repository is created only if the target has the swarm's own: a disk that is not mounted looks like
@@ -62,7 +63,7 @@ pub struct Expiry {
     pub gives_up_broken: bool,
 }
 
-/// The repository of one volume.
+/// The repositories of one volume. It has several after a change of the key (ADR 0056).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Repository {
@@ -196,6 +197,13 @@ pub struct Listing {
     pub damaged: Vec<String>,
 }
 
+impl Listing {
+    pub(crate) fn sort(&mut self) {
+        self.snapshots.sort_by(|a, b| (a.moment, &a.id).cmp(&(b.moment, &b.id)));
+        self.damaged.sort();
+    }
+}
+
 impl Job {
     /// Returns the words that follow "cannot" in an error.
     pub(crate) fn description(&self) -> String {
@@ -203,7 +211,8 @@ impl Job {
         match &self.action {
             Action::Init { .. } => format!("use {target} for backups"),
             Action::Catalog { .. } => format!("list the backups in {target}"),
-            Action::ChangeKey { .. } => format!("change the key of {target}"),
+            Action::AddKey { .. } => format!("add the key to {target}"),
+            Action::RemoveOtherKeys { .. } => format!("remove the other keys from {target}"),
             Action::FormerKeys { .. } => format!("read the former keys of {target}"),
             Action::Backup { repository, .. } => format!("back up {} to {target}", repository.name),
             Action::Browse { repository, .. } => format!("list the files of {} in {target}", repository.name),

@@ -1,81 +1,139 @@
 //! Changes the *recovery key*, the password of the swarm's backups, in all restic repositories of one backup storage
 //! (ADR 0056).
 //!
-//! Each step can be repeated, and either the old or the new key opens every repository at any moment.
+//! Both steps can be repeated, and either the old or the new key opens every repository at any moment.
 
 use std::sync::Arc;
 
 use rustic_core::FileType;
 use rustic_core::repofile::KeyFile;
-use skep_model::data::backup::{RecoveryKey, SWARM_STATE};
+use skep_model::data::backup::{Credential, RecoveryKey, SWARM_STATE};
 
 use crate::cipher::{Cipher, KEY_OWNER, derived_master, key_file, opens};
 use crate::error::{Error, ErrorKind, Result};
-use crate::job::{Outcome, Repository};
+use crate::job::Outcome;
 use crate::repository::Session;
+use crate::series;
 use crate::store::{Store, repositories};
 use crate::watch::Watch;
 
-/// Adds a key file for `new` to each repository. With `ends_old`, it then removes skep's other key files.
-pub(crate) fn change(
-    store: &Arc<dyn Store>,
-    [old, new]: [&RecoveryKey; 2],
-    ends_old: bool,
-    watch: &Watch,
-) -> Result<Outcome> {
-    // Also proves that the target is the swarm's, and not an empty mount point.
-    open(store, SWARM_STATE, &[new.clone(), old.clone()], watch)?;
+/// Gives each repository a key file for `new`.
+pub(crate) fn add(store: &Arc<dyn Store>, old: &RecoveryKey, new: &RecoveryKey, watch: &Watch) -> Result<Outcome> {
     let former = [vec![old.clone()], former_keys(&**store, old)?].concat();
-    let text = serde_json::to_vec(&former).map_err(Error::internal)?;
-    store.write(&list_path(new), &[list_cipher(new)?.seal(&text)?.into()])?;
+    if former.contains(new) {
+        return Err(Error::invalid("the backups have had this key before: use a new one"));
+    }
+    let mut opener = Opener { store, key: new, former, watch, problems: Vec::new() };
+    opener.check_is_own_target()?;
+    store_former_keys(&**store, new, &opener.former)?;
+    opener.admit_key()?;
+    Ok(Outcome::KeyChanged { problems: opener.problems })
+}
 
-    let keys = [vec![new.clone()], former].concat();
-    let mut problems = Vec::new();
-    for name in repositories(&**store)? {
-        watch.step()?;
-        match open(store, &name, &keys, watch) {
-            Ok(session) => problems.extend(change_one(&session, &Repository::new(new, &name), ends_old)?),
-            Err(error) if error.kind == ErrorKind::WrongKey => {
-                problems.push(format!("The repository {name} has a key that this swarm never had, and keeps it."));
+/// Removes skep's key files of all other keys. A repository that was made during the change first gets one for `key`.
+pub(crate) fn remove_others(store: &Arc<dyn Store>, key: &RecoveryKey, watch: &Watch) -> Result<Outcome> {
+    let mut opener = Opener { store, key, former: former_keys(&**store, key)?, watch, problems: Vec::new() };
+    opener.check_is_own_target()?;
+    let key_files = opener.admit_key()?;
+    // The list of a change that has failed would give the present key away.
+    let lists = store.files(&list_folder())?.into_iter().map(|list| format!("{}/{}", list_folder(), list.name));
+    let mut paths = key_files.into_iter().chain(lists.filter(|path| *path != list_path(key)));
+    match paths.try_for_each(|path| watch.step().and_then(|()| store.remove(&path))) {
+        Err(error) if error.kind == ErrorKind::Denied => opener.problems.push(format!(
+            "The target allows no deletion ({error}). So the old key still opens the earlier backups, but no later one."
+        )),
+        other => other?,
+    }
+    Ok(Outcome::KeyChanged { problems: opener.problems })
+}
+
+/// Opens repositories with whichever of the swarm's keys fits.
+struct Opener<'a> {
+    store: &'a Arc<dyn Store>,
+    key: &'a RecoveryKey,
+    /// The newest comes first.
+    former: Vec<RecoveryKey>,
+    watch: &'a Watch,
+    /// Sentences on the repositories that other keys go on opening.
+    problems: Vec<String>,
+}
+
+impl Opener<'_> {
+    /// Fails for an empty mount point, and if another swarm has changed the key.
+    fn check_is_own_target(&self) -> Result<()> {
+        let (opened, closed) = self.open(SWARM_STATE)?;
+        match closed.into_iter().find(|(_, error)| opened.is_empty() || error.kind == ErrorKind::WrongKey) {
+            Some((_, error)) => Err(error),
+            None if opened.is_empty() => {
+                Err(Error::new(ErrorKind::NoRepository, format!("the target lacks the repository {SWARM_STATE}")))
             }
-            Err(error) => return Err(error),
+            None => Ok(()),
         }
     }
-    Ok(Outcome::KeyChanged { problems })
+
+    /// Lets the key open every repository. Returns the paths of skep's other key files.
+    fn admit_key(&mut self) -> Result<Vec<String>> {
+        let mut others = Vec::new();
+        for name in repositories(&**self.store)? {
+            let (opened, closed) = self.open(&name)?;
+            for session in opened {
+                others.extend(self.admit_to(&session, &self.key.restic_password(&name))?);
+            }
+            self.problems.extend(closed.into_iter().map(|(folder, error)| match error.kind {
+                ErrorKind::WrongKey => {
+                    format!("The repository {folder} has a key that this swarm never had, and keeps it.")
+                }
+                _ => format!("The repository {folder} is damaged, and keeps its key: {error}."),
+            }));
+        }
+        Ok(others)
+    }
+
+    fn admit_to(&mut self, session: &Session, password: &Credential) -> Result<Vec<String>> {
+        let backend = &session.backend;
+        let (mut has_key, mut others, mut foreign) = (false, Vec::new(), 0);
+        for (id, _) in backend.ids(FileType::Key)? {
+            match serde_json::from_slice::<KeyFile>(&backend.get(FileType::Key, &id, None)?) {
+                Ok(file) if file.username.as_deref() != Some(KEY_OWNER) => foreign += 1,
+                Ok(file) if opens(&file, password.expose())? => has_key = true,
+                Ok(_) => others.push(backend.path(FileType::Key, &id)),
+                Err(_) => foreign += 1,
+            }
+        }
+        if !has_key {
+            backend.add(FileType::Key, key_file(session.master(), password.expose())?)?;
+        }
+        if foreign > 0 {
+            let folder = &backend.folder;
+            self.problems
+                .push(format!("The repository {folder} has {foreign} more keys, which stay: see `restic key list`."));
+        }
+        Ok(others)
+    }
+
+    /// Returns a volume's repositories: the open ones, and those that are damaged or that no key fits.
+    fn open(&self, name: &str) -> Result<(Vec<Session>, Vec<Closed>)> {
+        let keys = std::iter::once(self.key).chain(&self.former);
+        let passwords = Vec::from_iter(keys.map(|key| key.restic_password(name)));
+        let (mut opened, mut closed) = (Vec::new(), Vec::new());
+        // Only the last two keys can have begun a repository just now.
+        for folder in series::folders(&**self.store, name, &passwords[..passwords.len().min(2)])? {
+            let mut attempts = passwords.iter().map(|it| Session::open(self.store.clone(), &folder, it, self.watch));
+            let fitting = attempts.find(|it| !it.as_ref().is_err_and(|error| error.kind == ErrorKind::WrongKey));
+            match fitting.unwrap_or_else(|| Err(Error::wrong_key())) {
+                Ok(session) => opened.extend(session),
+                Err(error) if matches!(error.kind, ErrorKind::WrongKey | ErrorKind::Damaged) => {
+                    closed.push((folder, error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((opened, closed))
+    }
 }
 
-fn open(store: &Arc<dyn Store>, name: &str, keys: &[RecoveryKey], watch: &Watch) -> Result<Session> {
-    let attempts = keys.iter().map(|key| Session::open(store.clone(), &Repository::new(key, name), watch));
-    let mut outcome = Err(Error::internal("there is no key"));
-    for attempt in attempts {
-        outcome = attempt;
-        if !outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::WrongKey) {
-            break;
-        }
-    }
-    outcome
-}
-
-/// Returns a sentence if somebody has added a key with restic.
-fn change_one(session: &Session, Repository { name, password }: &Repository, ends_old: bool) -> Result<Option<String>> {
-    let (mut has_new, mut old, mut foreign) = (false, Vec::new(), 0);
-    for (id, _) in session.backend.ids(FileType::Key)? {
-        match serde_json::from_slice::<KeyFile>(&session.backend.get(FileType::Key, &id, None)?) {
-            Ok(file) if file.username.as_deref() != Some(KEY_OWNER) => foreign += 1,
-            Ok(file) if opens(&file, password.expose())? => has_new = true,
-            Ok(_) => old.push(id),
-            Err(_) => foreign += 1,
-        }
-    }
-    if !has_new {
-        session.backend.add(FileType::Key, key_file(session.master(), password.expose())?)?;
-    }
-    if ends_old {
-        old.iter().try_for_each(|id| session.backend.delete(FileType::Key, id))?;
-    }
-    Ok((foreign > 0)
-        .then(|| format!("The repository {name} has {foreign} more keys, which stay: see `restic key list`.")))
-}
+/// The folder of a repository, and the reason why it does not open.
+type Closed = (String, Error);
 
 /// Returns the keys that `key` has replaced, the newest first. The states that were saved under them need them.
 pub(crate) fn former_keys(store: &dyn Store, key: &RecoveryKey) -> Result<Vec<RecoveryKey>> {
@@ -84,9 +142,26 @@ pub(crate) fn former_keys(store: &dyn Store, key: &RecoveryKey) -> Result<Vec<Re
     list.ok_or_else(|| Error::damaged(format!("{} cannot be decrypted", list_path(key))))
 }
 
+/// An SFTP server replaces no file, so the list of an earlier attempt stays if it is right, and is removed otherwise.
+fn store_former_keys(store: &dyn Store, key: &RecoveryKey, former: &[RecoveryKey]) -> Result<()> {
+    let stored = former_keys(store, key)?;
+    if stored == former {
+        return Ok(());
+    }
+    if !stored.is_empty() {
+        store.remove(&list_path(key))?;
+    }
+    let text = serde_json::to_vec(former).map_err(Error::internal)?;
+    store.write(&list_path(key), &[list_cipher(key)?.seal(&text)?.into()])
+}
+
 /// restic ignores this folder.
+fn list_folder() -> String {
+    format!("{SWARM_STATE}/former-keys")
+}
+
 fn list_path(key: &RecoveryKey) -> String {
-    format!("{SWARM_STATE}/former-keys/{}", key.fingerprint())
+    format!("{}/{}", list_folder(), key.fingerprint())
 }
 
 /// The repository's master key will not do, because the old key leads to it.

@@ -34,6 +34,7 @@ mod process;
 mod repository;
 mod restore;
 mod scratch;
+mod series;
 mod snapshot;
 mod store;
 mod tree_cache;

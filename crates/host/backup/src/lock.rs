@@ -152,7 +152,7 @@ impl Holder {
     }
 
     fn folder(&self) -> String {
-        format!("{}/locks", self.backend.name)
+        format!("{}/locks", self.backend.folder)
     }
 
     /// Writes a new lock file, and returns its path.
@@ -250,14 +250,13 @@ mod tests {
     use skep_model::data::backup::{RecoveryKey, Target};
 
     use super::*;
-    use crate::Repository;
 
     fn session() -> (tempfile::TempDir, Session) {
         let folder = tempfile::tempdir().unwrap();
         let target = Target::Folder(folder.path().display().to_string());
         let store = crate::store::connect(&target, crate::store::Patience::NONE, &Default::default()).unwrap();
-        let repository = Repository::new(&RecoveryKey::new([7; 32]), "db");
-        (folder, Session::open_or_create(store, &repository, &Default::default(), &|_| Ok(())).unwrap())
+        let password = RecoveryKey::new([7; 32]).restic_password("db");
+        (folder, Session::create(store, "db", &password, &Default::default()).unwrap())
     }
 
     fn names(session: &Session) -> Vec<String> {

@@ -100,7 +100,7 @@ fn is_whole(
 /// Fails if the target lists its old data, but does not hand it out. A lifecycle rule takes the oldest objects first.
 pub(crate) fn check_is_readable(session: &Session) -> Result<()> {
     let backend = &session.backend;
-    let packs = backend.store.files(&format!("{}/data", backend.name))?;
+    let packs = backend.store.files(&format!("{}/data", backend.folder))?;
     let large = packs.iter().filter(|pack| pack.size >= LEAST_ARCHIVED_BYTES);
     let oldest = large.min_by_key(|pack| pack.written).and_then(|pack| pack.name.parse::<Id>().ok());
     oldest.map_or(Ok(()), |id| backend.store.read(&backend.path(FileType::Pack, &id), Some(0..1)).map(drop))

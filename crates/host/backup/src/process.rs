@@ -12,9 +12,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::input::Input;
 use crate::job::{Action, Event, Job, Outcome};
 use crate::limits::{self, Watchdog};
-use crate::repository::Session;
+use crate::series::Series;
 use crate::watch::Watch;
-use crate::{backup, catalog, forget, restore, store};
+use crate::{backup, catalog, forget, key_change, restore, store};
 
 const MAX_JOB_BYTES: u64 = 1 << 20;
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
@@ -110,9 +110,11 @@ fn perform(job: &Job, input: Input, context: &Context) -> Result<Outcome> {
     let watch = &context.watch;
     let patience = match job.action {
         Action::Init { .. } => store::Patience::NEW_TARGET,
-        Action::Catalog { .. } | Action::Browse { .. } | Action::ChangeKey { .. } | Action::FormerKeys { .. } => {
-            store::Patience::LISTING
-        }
+        Action::Catalog { .. }
+        | Action::Browse { .. }
+        | Action::AddKey { .. }
+        | Action::RemoveOtherKeys { .. }
+        | Action::FormerKeys { .. } => store::Patience::LISTING,
         Action::Backup { .. }
         | Action::Restore { .. }
         | Action::Extract { .. }
@@ -120,27 +122,29 @@ fn perform(job: &Job, input: Input, context: &Context) -> Result<Outcome> {
         | Action::Forget { .. } => store::Patience::JOB,
     };
     let store = context.in_background(|| store::connect(&job.target, patience, watch))?;
-    let open = |repository| Session::open(store.clone(), repository, watch);
+    let open = |repository| Series::open(&store, repository, watch);
     match &job.action {
-        Action::Init { repository } => catalog::initialize(store.clone(), repository, watch),
+        Action::Init { repository } => catalog::initialize(&store, repository, watch),
         Action::Catalog { key, names } => {
             context.in_background(|| catalog::list(&store, &job.target, key, names, watch))
         }
-        Action::ChangeKey { old, new, ends_old } => crate::key_change::change(&store, [old, new], *ends_old, watch),
-        Action::FormerKeys { key } => crate::key_change::former_keys(&*store, key).map(Outcome::FormerKeys),
+        Action::AddKey { old, new } => key_change::add(&store, old, new, watch),
+        Action::RemoveOtherKeys { key } => key_change::remove_others(&store, key, watch),
+        Action::FormerKeys { key } => key_change::former_keys(&*store, key).map(Outcome::FormerKeys),
         Action::Backup { repository, backup } => backup::save(store.clone(), repository, backup, input, context),
         Action::Restore { repository, snapshot, folder } => {
-            context.in_background(|| restore::restore(&open(repository)?, snapshot, folder))
+            context.in_background(|| restore::restore(open(repository)?.holder_of(snapshot)?, snapshot, folder))
         }
         Action::Extract { repository, snapshot, path, folder } => {
-            context.in_background(|| restore::extract(&open(repository)?, snapshot, path, folder))
+            context.in_background(|| restore::extract(open(repository)?.holder_of(snapshot)?, snapshot, path, folder))
         }
         Action::Browse { repository, snapshot, path } => {
-            context.in_background(|| restore::browse(&open(repository)?, snapshot, path))
+            context.in_background(|| restore::browse(open(repository)?.holder_of(snapshot)?, snapshot, path))
         }
-        Action::Verify { repository, snapshot, scratch } => {
-            context.in_background(|| restore::verify(&open(repository)?, snapshot, scratch.as_deref()))
+        Action::Verify { repository, snapshot, scratch } => context
+            .in_background(|| restore::verify(open(repository)?.holder_of(snapshot)?, snapshot, scratch.as_deref())),
+        Action::Forget { repository, expiry } => {
+            context.in_background(|| forget::forget(&open(repository)?, &repository.name, expiry))
         }
-        Action::Forget { repository, expiry } => context.in_background(|| forget::forget(&open(repository)?, expiry)),
     }
 }

@@ -7,14 +7,14 @@ use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, RepositoryBackends, RepositoryOptions,
     RusticResult,
 };
-use skep_model::data::backup::SWARM_STATE;
+use skep_model::data::backup::Credential;
 
 use crate::backend::Backend;
-use crate::cipher::{Cipher, new_key};
+use crate::cipher::{Cipher, derived_master, new_key, sha256};
 use crate::error::{Error, ErrorKind, Result};
-use crate::job::{Listing, Repository};
+use crate::job::Listing;
 use crate::snapshot;
-use crate::store::{Store, check_repository_name, has_repository};
+use crate::store::Store;
 use crate::watch::Watch;
 
 /// restic's size of data packs. About six are in memory in a backup, and rustic_core's own begin at 32 MiB and grow.
@@ -27,48 +27,52 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn open(store: Arc<dyn Store>, repository: &Repository, watch: &Watch) -> Result<Self> {
-        Self::open_or_create(store, repository, watch, &|_| {
-            Err(Error::new(ErrorKind::NoRepository, "the target has no repository of this name"))
-        })
-    }
-
-    /// Creates a missing repository only beside the swarm's own. A disk that is not mounted looks like an empty target.
-    pub(crate) fn open_for_backup(store: Arc<dyn Store>, repository: &Repository, watch: &Watch) -> Result<Self> {
-        Self::open_or_create(store, repository, watch, &|store| match has_repository(store, SWARM_STATE)? {
-            true => Ok(()),
-            false => Err(Error::new(
-                ErrorKind::NoRepository,
-                format!("the target lacks the repository {SWARM_STATE}, which was created when it was set"),
-            )),
-        })
-    }
-
-    /// `allow_creation` is called if the repository is missing.
-    pub(crate) fn open_or_create(
+    /// Returns `None` if the folder has no repository.
+    pub(crate) fn open(
         store: Arc<dyn Store>,
-        repository: &Repository,
+        folder: &str,
+        password: &Credential,
         watch: &Watch,
-        allow_creation: &dyn Fn(&dyn Store) -> Result<()>,
-    ) -> Result<Self> {
-        check_repository_name(&repository.name)?;
-        if repository.password.expose().len() < 32 {
-            return Err(Error::invalid("the password has fewer than 32 bytes: derive it from a recovery key"));
+    ) -> Result<Option<Self>> {
+        let backend = Arc::new(Backend::new(store, folder, watch));
+        if backend.ids(FileType::Config)?.is_empty() {
+            return match backend.ids(FileType::Index)?.is_empty() {
+                true => Ok(None),
+                false => Err(Error::damaged(format!("{folder}/config is missing"))),
+            };
         }
-        let backend = Arc::new(Backend::new(store, &repository.name, watch));
-        let closed = unopened(&backend)?;
-        let opened = if !backend.ids(FileType::Config)?.is_empty() {
-            closed.open(&Credentials::password(repository.password.expose()))
-        } else if !backend.ids(FileType::Index)?.is_empty() {
-            return Err(Error::damaged(format!("{}/config is missing", repository.name)));
-        } else {
-            allow_creation(&*backend.store)?;
-            let (master, key_file) = new_key(repository.password.expose())?;
-            backend.add(FileType::Key, key_file)?;
-            closed.init(&Credentials::Masterkey(master), &KeyOptions::default(), &new_config())
-        };
+        let opened = unopened(&backend)?.open(&Credentials::password(password.expose()));
+        match Self::of(backend.clone(), opened) {
+            Err(error) if error.kind == ErrorKind::WrongKey && !has_intact_key_file(&backend)? => {
+                Err(Error::damaged(format!("{folder}/keys has no intact key file")))
+            }
+            other => other.map(Some),
+        }
+    }
+
+    /// Opens the repository instead if another job has just created it.
+    pub(crate) fn create(store: Arc<dyn Store>, folder: &str, password: &Credential, watch: &Watch) -> Result<Self> {
+        if let Some(session) = Self::open(store.clone(), folder, password, watch)? {
+            return match session.is_made_with(password) {
+                true => Ok(session),
+                false => Err(Error::damaged(format!("the repository {folder} was made with another key"))),
+            };
+        }
+        let backend = Arc::new(Backend::new(store, folder, watch));
+        let (master, key_file) = new_key(password.expose())?;
+        backend.add(FileType::Key, key_file)?;
+        let created = unopened(&backend)?.init(&Credentials::Masterkey(master), &KeyOptions::default(), &new_config());
+        Self::of(backend, created)
+    }
+
+    fn of(backend: Arc<Backend>, opened: RusticResult<rustic_core::Repository<OpenStatus>>) -> Result<Self> {
         let master = opened.map_err(|error| backend.explain(&error))?.key();
         Ok(Self { backend, cipher: Cipher::of(&master)?, master })
+    }
+
+    /// Whether the master key follows from this password, so that no earlier password has led to it.
+    pub(crate) fn is_made_with(&self, password: &Credential) -> bool {
+        self.master.encrypt == derived_master(password.expose()).encrypt
     }
 
     pub(crate) fn master(&self) -> &MasterKey {
@@ -99,24 +103,26 @@ impl Session {
                 None => damaged.push(id.to_hex().to_string()),
             }
         }
-        snapshots.sort_by(|a, b| (a.moment, &a.id).cmp(&(b.moment, &b.id)));
-        damaged.sort();
-        Ok(Listing { snapshots, damaged })
+        let mut listing = Listing { snapshots, damaged };
+        listing.sort();
+        Ok(listing)
+    }
+
+    /// Returns the ids that begin with `prefix`.
+    pub(crate) fn snapshot_ids(&self, prefix: &str) -> Result<Vec<Id>> {
+        // A target may list a new snapshot late, and a whole id needs no listing.
+        if let Ok(id) = prefix.parse::<Id>() {
+            return Ok(Vec::from_iter(self.backend.read(FileType::Snapshot, &id, None)?.map(|_| id)));
+        }
+        let ids = self.backend.ids(FileType::Snapshot)?.into_iter().map(|(id, _)| id);
+        Ok(ids.filter(|id| !prefix.is_empty() && id.to_hex().starts_with(prefix)).collect())
     }
 
     /// Returns the only snapshot whose id begins with `prefix`.
     pub(crate) fn snapshot(&self, prefix: &str) -> Result<SnapshotFile> {
-        let not_one = |count| Error::new(ErrorKind::NoSnapshot, format!("{count} snapshots have the id {prefix:?}"));
-        // A target may list a new snapshot late, and a whole id needs no listing.
-        let id = match prefix.parse::<Id>() {
-            Ok(id) => id,
-            Err(_) => {
-                let mut ids = self.backend.ids(FileType::Snapshot)?;
-                ids.retain(|(id, _)| !prefix.is_empty() && id.to_hex().starts_with(prefix));
-                let [(id, _)] = ids[..] else { return Err(not_one(ids.len())) };
-                id
-            }
-        };
+        let not_one = |count| Error::not_one_snapshot(count, prefix);
+        let ids = self.snapshot_ids(prefix)?;
+        let [id] = ids[..] else { return Err(not_one(ids.len())) };
         let sealed = self.backend.read(FileType::Snapshot, &id, None)?.ok_or_else(|| not_one(0))?;
         self.decode(id, &sealed).ok_or_else(|| Error::damaged(format!("snapshot {id} cannot be decrypted")))
     }
@@ -125,6 +131,16 @@ impl Session {
         let file: SnapshotFile = serde_json::from_slice(&self.cipher.open_json(sealed)?).ok()?;
         Some(SnapshotFile { id: id.into(), ..file })
     }
+}
+
+/// A file's name is its hash.
+fn has_intact_key_file(backend: &Backend) -> Result<bool> {
+    for (id, _) in backend.ids(FileType::Key)? {
+        if backend.read(FileType::Key, &id, None)?.is_some_and(|content| Id::new(sha256(&content)) == id) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn unopened(backend: &Arc<Backend>) -> Result<rustic_core::Repository<()>> {

@@ -157,7 +157,7 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::CancelVolumeWork { name } => cancel::cancel(request, name),
         Intent::SetBackupTarget(requested) => backup_target::set(request, requested),
         Intent::RemoveBackupTarget(slot) => backup_target::remove(request, *slot),
-        Intent::ChangeRecoveryKey(key) => key_change::begin(request, key),
+        Intent::ChangeRecoveryKey { key, author } => key_change::begin(request, key, author),
         Intent::BackUp(selection) => backups::start(request, selection, false),
         Intent::BackUpSmaller(selection) => backups::start(request, selection, true),
         Intent::SetProtection(requested) => protections::set(request, requested),

@@ -118,7 +118,7 @@ pub enum Intent {
     /// Tries the failed steps of a recovery again.
     ResumeRecovery { target: Box<Target>, snapshot: String, is_production: bool },
     EndRehearsal,
-    ChangeRecoveryKey(skep_model::data::backup::RecoveryKey),
+    ChangeRecoveryKey { key: skep_model::data::backup::RecoveryKey, author: String },
     Restore(Box<VolumeRestoreRequest>),
     /// Ends an import, a copy or a rename. The plan's node has reported the new files as a copy with this marker.
     CompleteTransfer { transfer: Box<Transfer>, plan: Box<TransferPlan>, staged: Marker },
@@ -209,7 +209,7 @@ impl Intent {
                 | Self::Chore(_)
                 | Self::ReservePreview { .. }
                 | Self::FollowBranches { .. }
-                | Self::ChangeRecoveryKey(_)
+                | Self::ChangeRecoveryKey { .. }
         )
     }
 }

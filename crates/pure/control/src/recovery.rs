@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use skep_access::{Listing, RecoveryChoice};
 use skep_model::data::backup::{
-    BackupHistory, BackupRun, BackupTarget, Details, Recovery, RecoveryKey, RecoveryKeyChange, RecoveryStep,
-    SWARM_STATE, Snapshot, Target, TargetSlot, Work,
+    BackupHistory, BackupRun, BackupTarget, Details, Recovery, RecoveryKey, RecoveryStep, SWARM_STATE, Snapshot,
+    Target, TargetSlot, Work,
 };
 use skep_model::data::volume::claims::VolumeClaim;
 use skep_model::data::volume::{Home, Marker, Origin, Volume, VolumeStatus};
@@ -311,8 +311,6 @@ impl<'a> Draft<'a> {
     fn drop_work_under_way(&mut self) {
         let old = self.old;
         self.changes.extend(old.all::<BackupRun>().filter_map(|run| old.delete::<BackupRun>(run.name)));
-        // The key that has opened this backup must go on opening the target.
-        self.changes.extend(old.delete::<RecoveryKeyChange>(ONLY));
         // A one-off run may have done its work after the backup.
         let runs = old.services().filter(|service| old.one_off_run(&service.id).is_some());
         self.changes.extend(runs.map(|run| Change::RemoveService { service_id: run.id.clone() }));

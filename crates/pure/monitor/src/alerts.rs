@@ -181,7 +181,8 @@ pub fn missing_certificates(names: Vec<(String, Option<String>)>) -> Problems {
 }
 
 /// Returns what keeps the swarm from coming back: it is a rehearsal, an image is in no backup, a stack did not start
-/// from its backup, a database cannot be tested, or the backups of a volume without a home fail.
+/// from its backup, a database cannot be tested, a change of the key has gone wrong, or the backups of a volume
+/// without a home fail.
 pub fn gaps_in_backups(view: &View, now: Timestamp) -> Problems {
     let state = view.backup_history(TargetSlot::First, SWARM_STATE).and_then(|history| history.last_good.as_ref());
     let image = state.and_then(|state| state.details.unsaved_images.first_key_value());
@@ -190,8 +191,9 @@ pub fn gaps_in_backups(view: &View, now: Timestamp) -> Problems {
     });
     let rehearsal =
         view.is_rehearsal().then(|| ("rehearsal/swarm".to_owned(), crate::protection::REHEARSAL.to_owned()));
+    let key = crate::key_change::problem(view, now).map(|text| ("backup-key/swarm".to_owned(), text));
     let of_volumes = untested_databases(view).chain(of_plain_copies(view, now));
-    image.into_iter().chain(rehearsal).chain(crate::sealed_copies::failed_checks(view)).chain(of_volumes).collect()
+    image.into_iter().chain(rehearsal).chain(key).chain(crate::sealed_copies::failed_checks(view)).chain(of_volumes).collect()
 }
 
 fn untested_databases(view: &View) -> impl Iterator<Item = (String, String)> {

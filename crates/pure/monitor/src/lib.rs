@@ -16,6 +16,7 @@ pub mod causes;
 pub mod exposure;
 mod health;
 mod history;
+mod key_change;
 pub mod leaderless;
 pub mod maintenance;
 mod metrics;

@@ -21,8 +21,9 @@ use skep_cluster::ca::parse_unlock_key;
 use skep_cluster::ca::seal::{PartSealer, SALT_BYTES};
 use skep_cluster::{NodeError, Result};
 use skep_model::Timestamp;
-use skep_model::data::backup::TargetSlot;
-use skep_store::{Store, View};
+use skep_model::data::backup::{RecoveryKeyChange, TargetSlot};
+use skep_model::resource::ONLY;
+use skep_store::{Batch, Store, View};
 use zeroize::Zeroizing;
 
 const FORMAT: u32 = 1;
@@ -85,12 +86,21 @@ fn derived(passphrase: &str, salt: &[u8], iterations: NonZeroU32) -> Zeroizing<V
     key
 }
 
+/// The record of a change has the new key, which the old key must not lead to. Nor may a restored swarm go on with it.
+fn without_key_change(view: &View, now: Timestamp) -> Result<View> {
+    let Some(removal) = view.delete::<RecoveryKeyChange>(ONLY) else { return Ok(view.clone()) };
+    let mut store = Store::from(view.clone());
+    store.apply(view.index() + 1, view.term(), &Batch::new(now, vec![removal])).map_err(NodeError::Store)?;
+    Ok(store.view())
+}
+
 /// Returns the parts of a backup of `view`, in order. A passphrase takes precedence over the unlock key.
 pub(crate) fn seal(
     view: &View,
     key: &BackupKey,
     now: Timestamp,
 ) -> Result<impl Iterator<Item = Vec<u8>> + Send + use<>> {
+    let view = &without_key_change(view, now)?;
     let cluster = view.cluster().ok_or(NodeError::NoSwarm)?;
     let salt: [u8; SALT_BYTES] = rand::random();
     let iterations = NonZeroU32::new(ITERATIONS).unwrap_or(NonZeroU32::MAX);
@@ -218,5 +228,32 @@ fn secret(
             let iterations = iterations.ok_or_else(|| bad("the backup's first line is damaged"))?;
             Ok((derived(passphrase, salt, iterations), Some(name)))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::ClusterId;
+    use skep_model::data::backup::RecoveryKey;
+    use skep_model::nodes::cluster::Cluster;
+    use skep_model::resource::Resource;
+    use skep_store::Change;
+
+    use super::*;
+
+    #[test]
+    fn a_state_that_is_saved_during_a_change_of_the_key_lacks_the_new_key() {
+        let (new, now) = (RecoveryKey::new([7; 32]), Timestamp::ZERO);
+        let record = RecoveryKeyChange { new, author: String::new(), requested_at: now, targets: Vec::new() };
+        let mut store = Store::new();
+        let start = vec![Change::CreateCluster(Box::new(Cluster::new(ClusterId::from_bits(1)))), Change::Migrate];
+        store.apply(1, 1, &Batch::new(now, start)).unwrap();
+        store.apply(2, 1, &Batch::new(now, vec![store.view().put(Resource::new(ONLY, record))])).unwrap();
+        let has_key = |view: &View| view.encode().unwrap().windows(32).any(|bytes| bytes == [7; 32]);
+        assert!(has_key(&store.view()));
+
+        let key = BackupKey { passphrase: "old".to_owned(), ..BackupKey::default() };
+        let file = Vec::from_iter(seal(&store.view(), &key, now).unwrap().flatten());
+        assert!(!has_key(&open(&file, &key).unwrap()));
     }
 }

@@ -60,7 +60,9 @@ fn an_interrupted_change_that_is_repeated_into_the_same_file_leaves_the_swarms_k
 fn a_change_that_cannot_reach_a_target_keeps_the_old_key() {
     let Some(swarm) = with_backups() else { return };
     swarm.sh("mv target away; skep backup target change-key >new").fails("the printed key is NOT the swarm's");
+    swarm.soon("skep settings set alerts.delay=1s; skep status || true", "The swarm has kept its old key");
     assert_eq!(swarm.sh(&format!("mv away target; {}", opening("key new"))).ok(), "[key]");
-    swarm.sh("skep backup target change-key >new").ok();
+    swarm.says("skep backup target change-key >new", "uploads all its data again");
     assert_eq!(swarm.sh(&opening("key new")).ok(), "[new]");
+    swarm.soon("skep alert ls | grep -c backup-key | sed s/^/count=/", "count=0");
 }

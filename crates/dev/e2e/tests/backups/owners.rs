@@ -87,6 +87,11 @@ fn a_new_recovery_key_opens_all_earlier_backups_and_the_old_one_none() {
     // Without a lock, restic would trip over the upkeep that follows the backup.
     swarm.await_idle();
     swarm.restic("--no-lock --repo $PWD/target", "data", "check --read-data");
+    let newest =
+        "skep backup target password data --recovery-key-file key 2>&1 >password | grep -o 'data/later-[0-9a-f]*'";
+    let dump =
+        "restic --no-cache --no-lock --password-file password --repo $PWD/target/$folder dump latest /_data/rows";
+    swarm.says(&format!("folder=$({newest}); {dump}"), "friday");
     swarm.says("skep backup target set $PWD/target >emptied", "the output's file is empty");
 
     swarm.lab.lab(&["kill", "node1"]).ok();

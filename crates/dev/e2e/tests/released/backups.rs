@@ -50,4 +50,11 @@ fn recover_restore_and_continue(release: &str) {
     swarm.soon("docker exec db.1 cat /data/rows", "monday");
     swarm.await_idle();
     assert!(swarm.restic("--no-lock --repo $PWD/target", "data", "check --read-data").contains("no errors were found"));
+
+    if release == FOURTH {
+        swarm.sh("skep backup target change-key >new; mv new key").ok();
+        let back_up = "docker exec db.1 sh -c 'echo sunday >/data/rows'; skep backup now";
+        swarm.says(&format!("{back_up}; ls -d target/data/later-*; skep backup cat data rows"), "sunday");
+        swarm.says(&format!("skep backup cat data rows --snapshot {old}"), "monday");
+    }
 }

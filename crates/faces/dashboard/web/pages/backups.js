@@ -4,7 +4,7 @@ import { html } from "../lib/html.js";
 import { backupTarget, swarm } from "../lib/swarm.js";
 import { backUpAction, backupState, jobBar, Runs, Snapshots, SWARM_STATE } from "../parts/backups.js";
 import { copyable, empty, facts, heading, tabs } from "../parts/basics.js";
-import { action, ask, field } from "../parts/dialog.js";
+import { action, ask, field, reviewButton } from "../parts/dialog.js";
 import { Consequences, sentences } from "../parts/previews.js";
 import { Protection } from "../parts/protection.js";
 
@@ -78,16 +78,26 @@ const removeAction = (second = false) =>
     () => remove(`${TARGET}?second=${second}`),
   );
 
-const changeKeyAction = () =>
-  action(
-    "Replace key",
-    "of the backups",
-    "All backups get a new key, which is shown once. Every copy of the old key stops working.",
-    async () => {
-      const { RecoveryKey, Warnings } = await put(`${TARGET}/key`, {});
-      ask({ title: "Recovery key", body: [sentences(Warnings), copyable(RecoveryKey)] });
-    },
-  );
+/** The user has the new key before the swarm takes it, so a lost answer cannot take the key along. */
+async function reviewKeyChange() {
+  const plan = await put(`${TARGET}/key?dryRun=1`, {});
+  async function run() {
+    const { Warnings } = await put(`${TARGET}/key`, { RecoveryKey: plan.RecoveryKey });
+    const news = Warnings.filter((/** @type {string} */ text) => !plan.Warnings.includes(text));
+    if (news.length > 0) ask({ title: "Recovery key", body: sentences(news) });
+    return "All backups have the new recovery key.";
+  }
+  const advice = "Save this key outside the swarm: it is shown only now. Keep the old key until the change has ended.";
+  const body = [
+    sentences([advice]),
+    copyable(plan.RecoveryKey),
+    sentences(plan.Warnings),
+    field("I have saved the new key", { type: "checkbox" }),
+  ];
+  ask({ title: "Replace key of the backups", verb: "Replace key", body, run });
+}
+
+const changeKeyAction = () => reviewButton("Replace key", reviewKeyChange, "of the backups");
 
 /** @param {PageProps} props */
 export function Backups({ path }) {

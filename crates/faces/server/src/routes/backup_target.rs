@@ -48,6 +48,7 @@ pub(crate) fn routes() -> Vec<Route> {
         ),
         put("/skep/backup-target/key", Need::Admin, change_key).body(FORM_BYTES).manual(
             doc("Puts all backups in the swarm's targets under a new recovery key, and returns it this once.")
+                .query("dryRun", "With `1`, returns a key and changes nothing. Save that key, and then send it.")
                 .takes::<KeyChange>()
                 .returns::<TargetSet>(),
         ),
@@ -100,20 +101,21 @@ async fn set(admission: Admission, OwnJson(body): OwnJson<SetTargetRequest>) -> 
 async fn change_key(
     State(state): State<ServerState>,
     admission: Admission,
+    query: Params,
     OwnJson(body): OwnJson<KeyChange>,
 ) -> Result<Json<TargetSet>> {
-    const OLD_KEY: &str = "Whoever has kept the old key, and can still read the target, can work out the volumes' own \
-        keys. So change the target's credentials, too.";
     let key = match body.recovery_key.as_str() {
         "" => RecoveryKey::new(rand::random()),
         text => text.parse()?,
     };
-    admission.write(Intent::ChangeRecoveryKey(key.clone())).await?;
-    let ended = tokio::time::timeout(KEY_CHANGE_PATIENCE, await_key_change(&state, &key)).await;
-    let mut warnings = ended.map_err(|_| {
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the change has not ended yet: see `skep backup status`")
-    })??;
-    warnings.push(OLD_KEY.to_owned());
+    let intent = Intent::ChangeRecoveryKey { key: key.clone(), author: admission.author().label };
+    let mut warnings = admission.write_or_try(intent, query.flag("dryRun")).await?.warnings;
+    if !query.flag("dryRun") {
+        let ended = tokio::time::timeout(KEY_CHANGE_PATIENCE, await_key_change(&state, &key)).await;
+        warnings.extend(ended.map_err(|_| {
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the change has not ended yet: see `skep status`")
+        })??);
+    }
     Ok(Json(TargetSet { recovery_key: key.printable().expose().to_owned(), warnings }))
 }
 
@@ -122,11 +124,19 @@ async fn await_key_change(state: &ServerState, key: &RecoveryKey) -> Result<Vec<
     const POLL: Duration = Duration::from_millis(20);
     loop {
         let view = state.node().view()?;
-        match view.get::<RecoveryKeyChange>(ONLY).filter(|record| record.spec.new == *key).map(|record| record.status) {
-            Some(KeyChangeStep::AddingNew | KeyChangeStep::RemovingOld { .. }) => tokio::time::sleep(POLL).await,
-            Some(KeyChangeStep::Done { warnings }) => return Ok(warnings.clone()),
-            Some(KeyChangeStep::Failed { reason }) => return Err(ApiError::invalid(reason.clone())),
-            None => return Err(ApiError::invalid("somebody has changed the key again: get it from them")),
+        let Some(record) = view.get::<RecoveryKeyChange>(ONLY).filter(|record| record.spec.new == *key) else {
+            // The next change has replaced the record. It may still fail, and leave the swarm with this key.
+            return match view.backup_target(TargetSlot::First).is_some_and(|target| target.spec.key == *key) {
+                true => Ok(vec!["Somebody has begun another change of the key: ask them for theirs.".to_owned()]),
+                false => Err(ApiError::invalid("somebody has changed the key again: get it from them")),
+            };
+        };
+        match &record.status.step {
+            KeyChangeStep::AddingNew | KeyChangeStep::RemovingOld => tokio::time::sleep(POLL).await,
+            KeyChangeStep::Done { warnings } => {
+                return Ok(warnings.iter().cloned().chain(record.status.failed_removals()).collect());
+            }
+            KeyChangeStep::Failed(failure) => return Err(ApiError::invalid(failure.to_string())),
         }
     }
 }

@@ -52,10 +52,10 @@ impl Folder {
 }
 
 impl Store for Folder {
-    fn folders(&self) -> Result<Vec<String>> {
-        let entries = fs::read_dir(&self.root).and_then(|entries| entries.collect::<io::Result<Vec<_>>>());
-        let entries = entries.map_err(|error| Error::of_folder("listing the folder", &error))?;
-        let folders = entries.iter().filter(|entry| entry.path().is_dir());
+    fn folders(&self, parent: &str) -> Result<Vec<String>> {
+        let entries = fs::read_dir(self.root.join(parent)).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let entries = unless_missing(entries).map_err(|error| Error::of_folder("listing the folder", &error))?;
+        let folders = entries.iter().flatten().filter(|entry| entry.path().is_dir());
         Ok(folders.filter_map(|entry| entry.file_name().into_string().ok()).collect())
     }
 
@@ -94,6 +94,10 @@ impl Store for Folder {
         let file = self.root.join(path);
         let removed = fs::remove_file(&file).and_then(|()| sync_directory(file.parent().unwrap_or(&self.root)));
         unless_missing(removed).map(drop).map_err(|error| Error::of_folder(format_args!("removing {path}"), &error))
+    }
+
+    fn remove_if_empty(&self, folder: &str) {
+        let _ = fs::remove_dir(self.root.join(folder));
     }
 }
 

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skep_model::data::backup::{Target, check_word};
+use skep_model::data::backup::{LATER_PREFIX, Target, check_word};
 
 pub(crate) use self::patience::Patience;
 use crate::error::{Error, Result};
@@ -31,8 +31,8 @@ pub(crate) struct Entry {
 }
 
 pub(crate) trait Store: Send + Sync {
-    /// Returns the names of the target's own folders.
-    fn folders(&self) -> Result<Vec<String>>;
+    /// Returns the names of the folders in `parent`, which is empty for the target itself. A missing folder is empty.
+    fn folders(&self, parent: &str) -> Result<Vec<String>>;
 
     /// Returns the files in a folder and in its subfolders. A missing folder is empty.
     fn files(&self, folder: &str) -> Result<Vec<Entry>>;
@@ -50,6 +50,9 @@ pub(crate) trait Store: Send + Sync {
     fn try_to_remove(&self, path: &str) -> Result<()> {
         self.remove(path)
     }
+
+    /// Removes a folder if it is empty. One that stays does no harm, and a bucket has none.
+    fn remove_if_empty(&self, _folder: &str) {}
 
     /// Whether it holds a connection open, and is useless once that breaks.
     fn is_one_connection(&self) -> bool {
@@ -71,9 +74,10 @@ pub(crate) fn connect(target: &Target, patience: Patience, watch: &Watch) -> Res
     Ok(Arc::new(remote::Remote::open(connect, patience, watch)?))
 }
 
+/// Returns the names of the volumes that have a repository.
 pub(crate) fn repositories(store: &dyn Store) -> Result<Vec<String>> {
     let mut names = Vec::new();
-    for name in store.folders()? {
+    for name in store.folders("")? {
         if check_repository_name(&name).is_ok() && has_repository(store, &name)? {
             names.push(name);
         }
@@ -83,7 +87,25 @@ pub(crate) fn repositories(store: &dyn Store) -> Result<Vec<String>> {
 }
 
 pub(crate) fn has_repository(store: &dyn Store, name: &str) -> Result<bool> {
-    Ok(store.read(&format!("{name}/config"), None)?.is_some())
+    if has_config(store, name)? {
+        return Ok(true);
+    }
+    for folder in later_folders(store, name)? {
+        if has_config(store, &folder)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the folders of the repositories that a volume has got after changes of the key.
+pub(crate) fn later_folders(store: &dyn Store, name: &str) -> Result<Vec<String>> {
+    let later = store.folders(name)?.into_iter().filter(|folder| folder.starts_with(LATER_PREFIX));
+    Ok(later.map(|folder| format!("{name}/{folder}")).collect())
+}
+
+pub(crate) fn has_config(store: &dyn Store, folder: &str) -> Result<bool> {
+    Ok(store.read(&format!("{folder}/config"), None)?.is_some())
 }
 
 pub(crate) fn check_repository_name(name: &str) -> Result<()> {
@@ -92,7 +114,8 @@ pub(crate) fn check_repository_name(name: &str) -> Result<()> {
 
 /// Returns a new path to write a file to, before it is renamed to `path`.
 fn draft_of(path: &str) -> String {
-    let repository = path.split('/').next().unwrap_or(path);
+    let is_in_later = path.split('/').nth(1).is_some_and(|part| part.starts_with(LATER_PREFIX));
+    let repository = ancestors(path).nth(usize::from(is_in_later)).unwrap_or(path);
     format!("{repository}/{DRAFTS}/{:032x}", rand::random::<u128>())
 }
 

@@ -113,8 +113,8 @@ impl Remote {
 }
 
 impl Store for Remote {
-    fn folders(&self) -> Result<Vec<String>> {
-        self.ask(|store| store.folders())
+    fn folders(&self, parent: &str) -> Result<Vec<String>> {
+        self.ask(|store| store.folders(parent))
     }
 
     fn files(&self, folder: &str) -> Result<Vec<Entry>> {
@@ -141,6 +141,13 @@ impl Store for Remote {
     fn try_to_remove(&self, path: &str) -> Result<()> {
         locked(&self.written).retain(|(written, _)| written != path);
         self.repeat(Patience::OPTIONAL, &|store| store.remove(path))
+    }
+
+    fn remove_if_empty(&self, folder: &str) {
+        let _ = self.try_once(&|store| {
+            store.remove_if_empty(folder);
+            Ok(())
+        });
     }
 
     fn set_idle(&self, is_idle: bool) {

@@ -97,8 +97,8 @@ impl Bucket {
 }
 
 impl Store for Bucket {
-    fn folders(&self) -> Result<Vec<String>> {
-        let listing = self.runtime.block_on(self.client.list_with_delimiter(Some(&self.key(""))));
+    fn folders(&self, parent: &str) -> Result<Vec<String>> {
+        let listing = self.runtime.block_on(self.client.list_with_delimiter(Some(&self.key(parent))));
         let listing = listing.map_err(|error| self.explain("listing the bucket", &error))?;
         Ok(listing.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
     }

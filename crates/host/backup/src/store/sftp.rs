@@ -221,9 +221,10 @@ impl Store for Sftp {
         true
     }
 
-    fn folders(&self) -> Result<Vec<String>> {
-        let entries = self.run(self.list("")).map_err(|error| explain("listing the folder", &error))?;
-        Ok(entries.into_iter().filter(|entry| entry.attrs.file_type().is_dir()).map(|entry| entry.filename).collect())
+    fn folders(&self, parent: &str) -> Result<Vec<String>> {
+        let entries = unless(StatusCode::NoSuchFile, self.run(self.list(parent)));
+        let entries = entries.map_err(|error| explain("listing the folder", &error))?.into_iter().flatten();
+        Ok(entries.filter(|entry| entry.attrs.file_type().is_dir()).map(|entry| entry.filename).collect())
     }
 
     fn files(&self, folder: &str) -> Result<Vec<Entry>> {
@@ -255,6 +256,11 @@ impl Store for Sftp {
             self.sync_folder(ancestors(path).last().unwrap_or_default()).await
         };
         self.run(removal).map_err(|error| explain(&format!("removing {path}"), &error))
+    }
+
+    fn remove_if_empty(&self, folder: &str) {
+        locked(&self.folders).remove(folder);
+        let _ = self.run(self.session.rmdir(self.path(folder)));
     }
 }
 

@@ -8,6 +8,7 @@ mod failures;
 mod files;
 mod fixture;
 mod format;
+mod keys;
 mod paused;
 mod relay;
 mod remote;

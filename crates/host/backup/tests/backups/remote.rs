@@ -10,7 +10,7 @@ use skep_model::data::backup::{Retention, S3Target, SftpTarget, Target};
 
 use crate::files::{assert_same, noise};
 use crate::fixture::{Fixture, NAME, assert_fails, snapshot_of, wait_until};
-use crate::relay;
+use crate::{keys, relay};
 
 const NO_OBJECTS: &str = "200 OK\r\n\r\n<ListBucketResult></ListBucketResult>";
 
@@ -95,6 +95,16 @@ fn s3_works_through_outages_with_object_lock_in_another_region_and_with_few_requ
         fixture.verify(&newest, None).expect("its whole id needs no listing");
     }
 
+    fixture.target = Target::S3(target.clone());
+    keys::change_key_and_outlive_the_first_repository(&mut fixture, |fixture| {
+        let hides_folders =
+            |head: &str| (head.contains("list-type") && head.contains("delimiter")).then_some(NO_OBJECTS);
+        let direct = std::mem::replace(&mut fixture.target, behind(&target, hides_folders));
+        let unlisted = fixture.snapshots();
+        fixture.target = direct;
+        assert_eq!(unlisted, fixture.snapshots(), "the newest folder needs no listing");
+    });
+
     fixture.target =
         behind(&target, |head| (head.starts_with("DELETE") && head.contains("/tmp/")).then_some("409 Conflict"));
     assert!(matches!(fixture.keep_last(), Ok(skep_backup::Outcome::AppendOnly)));
@@ -103,6 +113,12 @@ fn s3_works_through_outages_with_object_lock_in_another_region_and_with_few_requ
     round_trip(&fixture, "no-deletes");
     assert!(matches!(fixture.keep_last(), Ok(skep_backup::Outcome::AppendOnly)));
     round_trip(&fixture, "after-upkeep");
+
+    let old_key = fixture.key.clone();
+    assert!(fixture.change_key().concat().contains("allows no deletion"));
+    round_trip(&fixture, "new-key");
+    let listing = fixture.with_key(&old_key, |leaver| leaver.catalog(&[NAME]).remove(0).1);
+    assert_fails(listing, ErrorKind::WrongKey, "use the newest recovery key");
 }
 
 #[test]

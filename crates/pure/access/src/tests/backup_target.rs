@@ -71,7 +71,7 @@ fn a_target_in_use_gets_new_settings_but_is_neither_replaced_nor_removed() {
     swarm.ask(ADMIN, &back_up(&[DATA])).unwrap();
     swarm.refuses(&Intent::RemoveBackupTarget(TargetSlot::First), "in use for shop_data");
     swarm.refuses(&set("/other", |_| ()), "in use for shop_data");
-    let new_key = Intent::ChangeRecoveryKey(RecoveryKey::new([9; 32]));
+    let new_key = Intent::ChangeRecoveryKey { key: RecoveryKey::new([9; 32]), author: String::new() };
     assert!(matches!(swarm.ask(ADMIN, &new_key), Err(Denied::Busy(_))));
     swarm.ask(ADMIN, &set("/backups", |requested| requested.schedule = "@hourly".into())).unwrap();
     swarm.end_runs();

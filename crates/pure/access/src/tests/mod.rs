@@ -9,6 +9,7 @@ mod data_rules;
 mod earlier_states;
 mod followed_images;
 mod identities;
+mod key_changes;
 mod leavers;
 mod missed_guards;
 mod no_escalation;

@@ -7,7 +7,7 @@ use crate::admin::quota::{Quota, QuotaStatus};
 use crate::admin::settings::Settings;
 use crate::containers::registry_login::RegistryLogin;
 use crate::data::backup::{
-    BackupHistory, BackupRun, BackupTarget, KeyChangeStep, Protection, Recovery, RecoveryKeyChange, ReleaseBackup,
+    BackupHistory, BackupRun, BackupTarget, KeyChangeStatus, Protection, Recovery, RecoveryKeyChange, ReleaseBackup,
     RunStatus,
 };
 use crate::data::volume::claims::VolumeClaim;
@@ -158,7 +158,7 @@ kinds! {
     "stack-project": spec StackProject, status (), format 5;
     "replaced-keys": spec ReplacedKeys, status (), format 5;
     "last-revocation": spec LastRevocation, status (), format 5;
-    "recovery-key-change": spec RecoveryKeyChange, status KeyChangeStep, format 5;
+    "recovery-key-change": spec RecoveryKeyChange, status KeyChangeStatus, format 5;
 }
 
 impl crate::data::backup::TargetSlot {

@@ -26,12 +26,12 @@ const READ_BYTES: usize = 256 << 10;
 
 impl Work {
     /// Only managers have these jobs, and they know the key.
-    fn recovery_key(&self) -> Result<RecoveryKey> {
+    pub(super) fn recovery_key(&self) -> Result<RecoveryKey> {
         let view =
             self.member.upgrade().and_then(|member| member.manager()).ok_or("this node is no longer a manager")?.view();
         let mut keys = view.all::<BackupTarget>().map(|target| &target.spec.key);
         let key = keys.find(|key| key.restic_password(self.volume()) == self.order.password);
-        Ok(key.ok_or("the backup target was replaced meanwhile")?.clone())
+        Ok(key.ok_or("the backup target or its key was replaced meanwhile")?.clone())
     }
 
     pub(super) fn repository_of_images(&self) -> Result<Repository> {

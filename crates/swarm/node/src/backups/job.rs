@@ -191,6 +191,8 @@ impl Work {
         let (sealed, saved) = tokio::join!(seal, self.saved_images(&details.swarm));
         let (sealed, view) = sealed.ok_or(CANCELLED)?;
         let parts = sealed.map_err(|error| format!("cannot back up the swarm's state: {}", sentence(&error)))?;
+        // After a change of the key, the state would have the new key, and be sealed with the old one.
+        self.recovery_key()?;
         let parts: Vec<Vec<u8>> = blocking(move || parts.collect()).await;
         let source = Source::Hook { file_name: SWARM_STATE_FILE.to_owned(), moment: self.moment };
         let details = self.with_images(&view, details, saved?).await?;

@@ -52,14 +52,13 @@ impl Queries {
         }
     }
 
-    /// Returns sentences on the repositories that other keys still open.
-    pub(crate) async fn change_key(
-        &self,
-        present: &BackupTarget,
-        new: &RecoveryKey,
-        ends_old: bool,
-    ) -> Result<Vec<String>> {
-        let action = Action::ChangeKey { old: present.key.clone(), new: new.clone(), ends_old };
+    /// Adds the key `new` to the target, or else removes all keys but the present one. Returns sentences on the
+    /// repositories that other keys still open.
+    pub(crate) async fn change_key(&self, present: &BackupTarget, new: Option<&RecoveryKey>) -> Result<Vec<String>> {
+        let action = match new {
+            Some(new) => Action::AddKey { old: present.key.clone(), new: new.clone() },
+            None => Action::RemoveOtherKeys { key: present.key.clone() },
+        };
         match self.ask(present.target.clone(), action, FETCH_TIME).await.map_err(node_error)? {
             Outcome::KeyChanged { problems } => Ok(problems),
             _ => Err(NodeError::Internal(UNEXPECTED.to_owned())),

@@ -1,5 +1,7 @@
 //! The leader's loop that carries out a change of the recovery key. [`KeyWork`] decides the steps.
 
+use std::time::Duration;
+
 use skep_access::KeyWork;
 use skep_cluster::Result;
 use skep_model::Timestamp;
@@ -8,10 +10,13 @@ use skep_store::View;
 
 use super::Node;
 use crate::boxed;
+use crate::clock::now;
 use crate::loops::{LeaderLoop, LoopHandle, LoopSpec};
 
+const RETRY_PAUSE: Duration = Duration::from_mins(1);
+
 const LOOP: LoopSpec = LoopSpec {
-    debounce: std::time::Duration::ZERO,
+    debounce: Duration::ZERO,
     is_concerned: |event| {
         event.is_about::<RecoveryKeyChange>() || event.is_about::<BackupRun>() || event.is_about::<BackupTarget>()
     },
@@ -23,27 +28,35 @@ impl Node {
     #[boxed]
     pub async fn change_recovery_keys(self) {
         let loops = self.loops().clone();
-        loops.drive(LOOP, Box::new(move || Box::new(KeyChanger(self.clone())))).await;
+        loops
+            .drive(LOOP, Box::new(move || Box::new(KeyChanger { node: self.clone(), retry_at: Timestamp::ZERO })))
+            .await;
     }
 }
 
-struct KeyChanger(Node);
+struct KeyChanger {
+    node: Node,
+    /// A removal that has failed rests until then.
+    retry_at: Timestamp,
+}
 
 #[boxed]
 impl LeaderLoop for KeyChanger {
     async fn step(&mut self, view: View, _: &LoopHandle) -> Result<Option<Timestamp>> {
-        let (Self(node), Some(work)) = (self, KeyWork::due(&view)) else { return Ok(None) };
-        let (mut warnings, mut failures) = (Vec::new(), Vec::new());
+        let Some(work) = KeyWork::due(&view) else { return Ok(None) };
+        if work.is_retry && now() < self.retry_at {
+            return Ok(Some(self.retry_at));
+        }
+        let mut results = Vec::new();
         for target in &work.targets {
-            match node.inner.host().backups.queries.change_key(target, &work.new, work.removes_old).await {
-                Ok(problems) => warnings.extend(problems),
-                Err(error) => failures.push(format!("{}: {error}", target.target)),
-            }
+            let result = self.node.inner.host().backups.queries.change_key(target, work.added.as_ref()).await;
+            results.push(result.map_err(|error| error.to_string()));
         }
-        let changes = work.finish(&node.view()?, warnings, failures);
+        self.retry_at = now().plus(RETRY_PAUSE);
+        let changes = work.finish(&self.node.view()?, results);
         if !changes.is_empty() {
-            node.write_statuses(changes).await?;
+            self.node.write_statuses(changes).await?;
         }
-        Ok(None)
+        Ok(Some(self.retry_at))
     }
 }

@@ -111,6 +111,15 @@ impl fmt::Debug for RecoveryKey {
     }
 }
 
+/// Beginning of the name of a [`later_folder`].
+pub const LATER_PREFIX: &str = "later-";
+
+/// Returns the folder of the repository that this password begins, if the volume has repositories of earlier keys.
+pub fn later_folder(name: &str, password: &Credential) -> String {
+    let hash = hex::encode(Sha256::digest(format!("skep backup folder:{}", password.expose())));
+    format!("{name}/{LATER_PREFIX}{hash:.12}")
+}
+
 /// Cuts a sequence of numbers of `from` bits into numbers of `to` bits, the highest bit first.
 fn regroup(numbers: &[u8], from: u8, to: usize) -> Vec<u8> {
     let bits: Vec<u8> = numbers.iter().flat_map(|number| (0..from).rev().map(move |bit| (number >> bit) & 1)).collect();
@@ -133,6 +142,7 @@ mod tests {
             "7a150e8ee61aed344bd616b599375d14f181cb8fac7c0f3316da1c82d439a4cd"
         );
         assert_ne!(key.restic_password("db"), key.restic_password("db2"));
+        assert_eq!(later_folder("db", &key.restic_password("db")), "db/later-b7a90909cb04");
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //! the volumes by running the leader's real logic.
 
 use skep_model::data::backup::{
-    BackupRun, BackupTarget, Consistency, Details, JobProgress, JobResult, JobState, RecoveryKey, Retention,
-    SWARM_STATE, Snapshot, Target, Work,
+    BackupRun, BackupTarget, Consistency, Details, JobProgress, JobResult, JobState, KeyChangeFailure, KeyChangeStatus,
+    KeyChangeStep, RecoveryKey, RecoveryKeyChange, Retention, SWARM_STATE, Snapshot, Target, Work,
 };
 use skep_model::data::volume::{Failover, StandbyCopy};
 use skep_model::monitoring::overview::RunRow;
@@ -63,6 +63,25 @@ fn saved(view: &View) -> JobState {
         bytes: 2048,
     };
     JobState::Done(JobResult::Saved { snapshot, added_bytes: 1024, pause: Some(Duration::ZERO) })
+}
+
+#[test]
+fn a_change_of_the_key_is_an_alert_if_it_fails_is_late_or_leaves_the_old_key() {
+    let mut swarm = Swarm::settled();
+    swarm.set_target(None);
+    let mut alert = |step, error: &str, minutes| {
+        let (new, targets) = (RecoveryKey::new([2; 32]), vec!["/backups".to_owned()]);
+        let record = RecoveryKeyChange { new, author: "ada".into(), requested_at: NOW, targets };
+        let status = KeyChangeStatus { step, uncleared: [("/backups".into(), error.into())].into() };
+        swarm.apply([swarm.view().put(Resource::with_status(ONLY, record, status))]);
+        let now = NOW.plus(Duration::from_mins(minutes));
+        alerts::gaps_in_backups(swarm.view(), now).remove("backup-key/swarm").unwrap_or_default()
+    };
+    let done = || KeyChangeStep::Done { warnings: Vec::new() };
+    assert_eq!([alert(KeyChangeStep::AddingNew, "", 1), alert(done(), "", 60)], ["", ""]);
+    assert!(alert(KeyChangeStep::AddingNew, "", 16).contains("by ada has not ended"));
+    assert!(alert(KeyChangeStep::Failed(KeyChangeFailure::TargetsChanged), "", 0).contains("has kept its old key"));
+    assert!(alert(done(), "no answer", 0).contains("may still open backups in /backups"));
 }
 
 #[test]
