@@ -47,6 +47,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::tunnels::routes,
         routes::connection::routes,
         routes::volume_files::routes,
+        routes::databases::routes,
         routes::volume_homes::routes,
         routes::volume_transfers::routes,
         routes::backup_target::routes,

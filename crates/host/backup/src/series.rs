@@ -42,7 +42,9 @@ impl Series {
         }
         let mut series = Self::default();
         for folder in folders(&**store, name, std::slice::from_ref(password))? {
-            match Session::open(store.clone(), &folder, password, watch) {
+            let open = || Session::open(store.clone(), &folder, password, watch);
+            // A change of the key may remove a key file that has just been listed, so damage must show twice.
+            match open().or_else(|error| if error.kind == ErrorKind::Damaged { open() } else { Err(error) }) {
                 Ok(Some(session)) if session.is_made_with(password) => {
                     series.earlier.extend(series.current.replace(session));
                 }

@@ -1,6 +1,7 @@
 //! Writes *shipped files* to disk: the files from a Compose project's folder that a deploy has uploaded. They go into a
 //! new folder for a read-only mount, or into a volume that tasks write to.
 
+mod database_versions;
 mod folder;
 mod private;
 mod record;

@@ -7,6 +7,7 @@ use skep_model::containers::reference::Reference;
 use skep_model::containers::secret::SecretBytes;
 use skep_model::data::backup::{RecoveryKey, Snapshot, Target, TargetSlot};
 use skep_model::data::seed::{Survey, SurveyQuery};
+use skep_model::data::volume::database::Examination;
 use skep_model::nodes::cluster::{ClusterSpec, JoinTokens, RootCa, UnlockKey};
 use skep_model::{Labels, NodeId, Timestamp};
 
@@ -37,6 +38,8 @@ pub struct Facts {
     pub images_on_nodes: BTreeMap<String, ImageOnNodes>,
     /// By the volume's name and the question. `None` if the home did not answer.
     pub surveys: BTreeMap<(String, SurveyQuery), Option<Survey>>,
+    /// By the service's name. The error says why its server did not answer.
+    pub examinations: BTreeMap<String, Result<Examination, String>>,
     pub proxy_ports: Option<BTreeSet<u16>>,
     /// PEM texts. The error says why the proxy could not use one.
     pub certificates: Vec<(SecretBytes, Result<(), String>)>,
@@ -60,6 +63,8 @@ pub enum FactRequest {
     /// Asks a volume's home what tasks have written: [`Facts::surveys`]. The request fails without an answer that
     /// `is_needed`.
     SurveyVolume { name: String, home: NodeId, query: SurveyQuery, is_needed: bool },
+    /// Asks a service's running PostgreSQL what a major upgrade needs: [`Facts::examinations`].
+    ExamineDatabase { service: String, home: NodeId },
     /// Asks a registry or the nodes for a digest: [`Facts::image`].
     ResolveImage { image: Box<Reference>, credentials: Option<SecretBytes> },
     /// Finds out what the images of a service stand for now: [`Facts::meanings`].

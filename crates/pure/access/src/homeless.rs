@@ -88,7 +88,7 @@ fn of_task<'a>(spec: &'a ServiceSpec, task: &'a Task) -> impl Iterator<Item = Ho
             ..HomelessData::default()
         })
     });
-    let anonymous = task.status.container.iter().flat_map(|status| &status.anonymous_volumes);
+    let anonymous = task.anonymous_data();
     folders.chain(anonymous.map(move |path| HomelessData {
         name: format!("{service}:{path}"),
         kind: DataKind::Volume,

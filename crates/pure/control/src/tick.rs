@@ -47,7 +47,7 @@ pub(crate) fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &
     // made from it in the same decision.
     let mut deploys = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
     stacks::reconcile(&mut deploys, dirty, ctx.ids);
-    deploys.part(Part::Backups, |plan| volumes::keep_loaders(plan, dirty, ctx.ids));
+    deploys.part(Part::Backups, |plan| volumes::keep_loaders(plan, dirty, stacks::upgrade_checks, ctx.ids));
     let mut timers = plan.take_timers();
     timers.add(&deploys.take_timers());
     let mut changes = plan.conclude(placed);

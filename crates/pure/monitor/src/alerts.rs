@@ -193,7 +193,13 @@ pub fn gaps_in_backups(view: &View, now: Timestamp) -> Problems {
         view.is_rehearsal().then(|| ("rehearsal/swarm".to_owned(), crate::protection::REHEARSAL.to_owned()));
     let key = crate::key_change::problem(view, now).map(|text| ("backup-key/swarm".to_owned(), text));
     let of_volumes = untested_databases(view).chain(of_plain_copies(view, now));
-    image.into_iter().chain(rehearsal).chain(key).chain(crate::sealed_copies::failed_checks(view)).chain(of_volumes).collect()
+    image
+        .into_iter()
+        .chain(rehearsal)
+        .chain(key)
+        .chain(crate::sealed_copies::failed_checks(view))
+        .chain(of_volumes)
+        .collect()
 }
 
 fn untested_databases(view: &View) -> impl Iterator<Item = (String, String)> {

@@ -134,9 +134,10 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
         let health = health::of_stopped(view, service);
         return ServiceRow { health, finding: None, failing: false, lacks_data: false, automation: Vec::new(), ..row };
     }
-    // Its restore or test reports how it fares.
+    // Its restore, test or deploy reports how it fares.
     if spec.labels.contains_key(LOADER_LABEL) {
-        let health = health::health(HealthState::Running, Tone::Busy, "It opens a backup, and is then removed.");
+        let health =
+            health::health(HealthState::Running, Tone::Busy, "It is a temporary database, which skep removes.");
         return ServiceRow { health, finding: None, failing: false, lacks_data: false, ..row };
     }
     let of_tasks = health::of_service(view, service, &row, counts, deploy);

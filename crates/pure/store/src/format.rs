@@ -133,6 +133,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Contents.migrated", Needs::of_managers(Format(2))),
         ("Contents.resources", Needs::of_managers(Format(2))),
         ("Contents.worker_format", Needs::of_managers(Format(2))),
+        ("Conversion.needs", Needs::of_managers(Format::FIFTH)),
         ("DataHistory.host_names", Needs::of_managers(Format::FOURTH)),
         ("DataHistory.passwords", Needs::of_managers(Format::FOURTH)),
         ("DataStep::Convert", Needs::of_managers(Format::FOURTH)),

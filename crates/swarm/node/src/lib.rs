@@ -43,6 +43,7 @@ mod backups;
 mod disk;
 mod disk_report;
 mod disk_reserve;
+pub mod examination;
 mod images;
 mod sandboxes;
 mod sharing;

@@ -47,6 +47,9 @@ pub struct Stage {
     pub labels: Labels,
     /// True if the copy is to take that volume's place.
     pub is_swapped_in: bool,
+    /// True if the files come from outside the swarm, so that their owners mean nothing here.
+    #[serde(default)]
+    pub is_import: bool,
 }
 
 /// Stages the files of a tar, which may be compressed.
@@ -60,6 +63,9 @@ pub async fn stage_tar(engine: Engine, stage: Stage, tar: ByteStream) -> Result<
         let tar = decompress_archive(input).map_err(|error| failed(format!("cannot read the archive: {error}")))?;
         let mut tar = KeepingReserve::new(tar, scratch.path());
         unpack(&mut tar, &scratch.data()).map_err(|error| failed(error.to_string()))?;
+        if stage.is_import {
+            scratch.note_import()?;
+        }
         skep_os::sync::tree(scratch.path()).map_err(|error| failed(format!("cannot sync the files: {error}")))?;
         stage.keep(&engine, &scratch)
     })

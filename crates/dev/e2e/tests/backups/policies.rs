@@ -93,7 +93,7 @@ fn a_first_backup_comes_at_once_without_excluded_paths_and_protects_only_on_anot
     );
     swarm.soon("skep backup status 2>&1", "are on its own disk, so they would be lost with node1");
     let row = "skep backup status --format '{{.Name}} {{.Protection}} {{.WouldLose}}'";
-    swarm.says(row, "shop_data unprotected everything");
+    swarm.soon(row, "shop_data unprotected everything");
     assert_eq!(shop.sh("skep backup files data films --format '{{.Path}}'").ok(), "films/film");
     has(&shop.exits(1, "skep backup restore data"), &["It lacks the excluded films/thumbs"]);
 

@@ -136,6 +136,31 @@ fn a_dump_that_is_loaded_by_hand_refuses_a_server_with_tables() {
     assert_eq!(shop.sh(&format!("{PSQL} -c 'select count(*) from orders'")).ok(), "2");
 }
 
+#[test]
+fn a_major_upgrade_stops_nothing_while_the_new_image_lacks_an_extension_or_a_login() {
+    const UPGRADE: &str = "skep deploy --monitor 500ms --yes";
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    let shop = deploy(&swarm, "--schedule off", COMPOSE);
+    // The same programs under another number are a new major version to skep.
+    let newer = "FROM own-db\nENV PG_MAJOR=39\nUSER 0\nRUN rm /usr/share/postgresql/*/extension/intagg*\nUSER OWNER";
+    swarm.write("Dockerfile", &newer.replace("OWNER", &image::USER.to_string()));
+    swarm.sh("docker build --quiet --tag new-db - <Dockerfile").ok();
+    let fill = "create extension intagg; create role guest login; create table orders as select 7";
+    shop.exits(0, &format!("{PSQL} -c '{fill}'"));
+    shop.inside("db", "sed -i '1i host all guest all trust' $PGDATA/pg_hba.conf");
+    shop.edit("compose.yaml", "own-db", "new-db");
+
+    let before = shop.tasks("db");
+    has(&shop.exits(3, UPGRADE), &["would lock out the role guest"]);
+    shop.exits(0, &format!("{PSQL} -c \"alter role guest password 'word'\""));
+    has(&shop.exits(3, UPGRADE), &["has the extension intagg, which the new image lacks"]);
+    assert_eq!(shop.tasks("db"), before);
+
+    shop.exits(0, &format!("{PSQL} -c 'drop extension intagg'; {UPGRADE}"));
+    assert_eq!(shop.inside("db", "echo $PG_MAJOR $(psql -Atc 'table orders')"), "39 7");
+    swarm.soon("echo [$(docker service ls --format '{{.Name}}')]", "[shop_db]");
+}
+
 const STATUS: &str = "skep backup status --format '{{.Name}} {{.Protection}} {{.Proved}}.'; skep backup status 2>&1";
 
 #[test]

@@ -234,3 +234,14 @@ fn data_beside_other_files_comes_in_with_the_first_deploy_and_later_data_by_the_
     shell.soon("docker volume rm shop_files.site && echo gone", "gone");
     shell.soon("cd shop; skep stack plan || true", "`skep volume undo shop_files.site`");
 }
+
+#[test]
+fn imported_files_can_be_written_by_the_user_of_the_service() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let compose = compose(&[("web", "one:/uploads")]).replace("init: true", "init: true, user: '33:34'");
+    let project = Project::new(&shell, "shop", &compose);
+    project
+        .exits(0, "mkdir -p files/old; touch files/old/photo; chown -R 501 files; skep volume import shop_one files");
+    project.deploy(0);
+    assert_eq!(project.inside("web", "touch /uploads/old/new; stat -c %u:%g /uploads/old/photo"), "33:34");
+}

@@ -5,6 +5,7 @@ mod census;
 mod cost;
 mod dashboard;
 mod data;
+mod database_versions;
 mod faults;
 mod keys;
 mod lives;

@@ -19,7 +19,9 @@ use skep_kube::json::Json;
 use skep_kube::verbs::{Request, Validation, Verb, decide};
 use skep_kubeapi::catalog;
 use skep_model::admin::settings::KUBERNETES_ENABLED;
-use skep_model::data::volume::database::facts_of_image;
+use skep_model::data::backup::Loader;
+use skep_model::data::seed::Survey;
+use skep_model::data::volume::database::{Examination, facts_of_image};
 use skep_model::data::volume::search::{SearchOutcome, answer};
 use skep_model::data::volume::{HostVolumes, LocalVolume, OrderKind};
 use skep_model::deploys::stack::plan::StackPlan;
@@ -54,6 +56,12 @@ pub(crate) struct Swarm {
     pub(crate) used_memory: u64,
     /// `--monitor` of the deploys.
     pub(crate) monitor: Option<Duration>,
+    /// The versions that the files of every database name. Without any, its node does not answer.
+    pub(crate) database_files: Option<Vec<String>>,
+    /// The answer of a PostgreSQL before its major upgrade.
+    pub(crate) examination: Result<Examination, String>,
+    /// The exit code of the new image's check. Without one, it runs on.
+    pub(crate) upgrade_check: Option<i64>,
     /// Allocations in the decisions so far.
     pub(crate) leaders_allocations: u64,
 }
@@ -80,6 +88,9 @@ impl Swarm {
             stays_starting: false,
             used_memory: 0,
             monitor: None,
+            database_files: None,
+            examination: Ok(Examination { report: "extension plpgsql".to_owned(), ..Examination::default() }),
+            upgrade_check: Some(0),
             leaders_allocations: 0,
         };
         let founding = membership::found(Cluster::new(ClusterId::from_bits(1)), &mut swarm.ids);
@@ -190,7 +201,9 @@ impl Swarm {
                 }
                 Err(Denied::Lacks(FactRequest::LookUpImages(queries))) => {
                     for query in queries.into_keys() {
-                        let volume = query.image.to_string().contains("postgres").then(|| DATABASE_FOLDER.to_owned());
+                        let is_18 = query.image.tag.as_deref() == Some("18");
+                        let folder = if is_18 { "/var/lib/postgresql" } else { DATABASE_FOLDER };
+                        let volume = query.image.to_string().contains("postgres").then(|| folder.to_owned());
                         let database_variables = match query.image.tag.as_deref().filter(|_| volume.is_some()) {
                             Some("17") => vec!["PG_MAJOR=17".to_owned(), format!("PGDATA={DATABASE_FOLDER}")],
                             Some("18") => {
@@ -198,6 +211,9 @@ impl Swarm {
                             }
                             Some(_) | None if query.image.name().ends_with("mongo") => {
                                 vec![format!("MONGO_VERSION={}.0", query.image.tag.as_deref().unwrap_or_default())]
+                            }
+                            Some(_) | None if query.image.name().ends_with("mariadb") => {
+                                Vec::from_iter(query.image.tag.iter().map(|tag| format!("MARIADB_VERSION={tag}")))
                             }
                             Some(_) | None => Vec::new(),
                         };
@@ -218,7 +234,14 @@ impl Swarm {
                 }
                 // Without an answer, every volume that has a home counts as one with data.
                 Err(Denied::Lacks(FactRequest::SurveyVolume { name, query, is_needed: false, .. })) => {
-                    facts.surveys.insert((name, query), None);
+                    let folder = query.database_folders.first().cloned();
+                    let versions = folder.zip(self.database_files.clone()).map(|found| [found].into());
+                    facts
+                        .surveys
+                        .insert((name, query), versions.map(|versions| Survey { versions, ..Survey::default() }));
+                }
+                Err(Denied::Lacks(FactRequest::ExamineDatabase { service, .. })) => {
+                    facts.examinations.insert(service, self.examination.clone());
                 }
                 Err(Denied::Lacks(FactRequest::MakeJoinToken { .. })) => {
                     facts.join_token = Some(NewJoinToken { text: "token".into(), secret_digest: facts.id.to_string() });
@@ -334,8 +357,12 @@ impl Swarm {
             let reports = Vec::from_iter(set.tasks.values().filter_map(|task| {
                 let is_failing = self.failing_node.as_ref() == Some(&node.id);
                 let image = &task.spec.container.image;
+                let is_check = task.service_name.starts_with(&Loader::service_name("upgrade"));
+                let exit_code = self.upgrade_check.filter(|_| is_check);
                 let state = match task.desired_state {
                     _ if is_failing => TaskState::Failed,
+                    TaskState::Running if exit_code == Some(0) => TaskState::Complete,
+                    TaskState::Running if exit_code.is_some() => TaskState::Failed,
                     TaskState::Running | TaskState::Complete if image.starts_with("broken") => TaskState::Failed,
                     TaskState::Running if image.starts_with("one-shot") => TaskState::Complete,
                     TaskState::Complete if image.starts_with("slow-on-workers") && node.id != node_id(1) => {
@@ -345,8 +372,9 @@ impl Swarm {
                     desired => desired.min(TaskState::Shutdown),
                 };
                 let has_container = [crate::website::IMAGE, "mariadb", "own-db"].iter().any(|it| image.starts_with(it));
-                let container = has_container.then(|| ContainerStatus {
+                let container = (has_container || is_check).then(|| ContainerStatus {
                     pid: 1,
+                    exit_code: exit_code.unwrap_or_default(),
                     container_id: task.id.to_string(),
                     exposed_port: Some(crate::website::EXPOSED_PORT),
                     ..ContainerStatus::default()

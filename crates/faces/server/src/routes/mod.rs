@@ -16,6 +16,7 @@ pub(crate) mod build;
 pub(crate) mod connection;
 pub(crate) mod containers;
 pub(crate) mod contents;
+pub(crate) mod databases;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod events;

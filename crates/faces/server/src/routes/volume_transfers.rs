@@ -153,6 +153,7 @@ impl Work {
             marker: Marker::staged(VolumeId::from_bits(rand::random())),
             labels: plan.labels.clone(),
             is_swapped_in: !matches!(transfer, Transfer::KeepCopy { .. }),
+            is_import: matches!(transfer, Transfer::Import(_)),
         };
         Ok(Self { state: state.clone(), transfer, plan, stage })
     }

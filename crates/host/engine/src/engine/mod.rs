@@ -17,6 +17,7 @@ mod health;
 mod hook;
 mod host_memory;
 mod image_mounts;
+mod imported;
 mod lifecycle;
 mod links;
 mod low_priority;

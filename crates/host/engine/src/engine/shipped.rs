@@ -82,7 +82,7 @@ fn decode(archive: &[u8], target: &str) -> Result<FileTree> {
 }
 
 /// Looks the container's user up in its own files.
-fn owner_in(rootfs: &Path, user: &str) -> Result<Owner> {
+pub(super) fn owner_in(rootfs: &Path, user: &str) -> Result<Owner> {
     let root = RootDir::open(rootfs).map_err(EngineError::file("failed to open", rootfs))?;
     let user = resolve(user, &[], &root.read("/etc/passwd"), &root.read("/etc/group"))?;
     Ok(Owner { uid: user.uid, gid: user.gid })

@@ -167,6 +167,7 @@ impl Engine {
         }
         let linked = self.linked(record)?;
         linked.iter().for_each(|linked| sandbox.hosts_file += &linked.hosts_line());
+        self.give_imported_files(record, &graph.merged).await?;
         self.unpack_shipped(record, &container.dir, &graph.merged).await?;
         let mut mounts = Vec::new();
         for mount in &record.mounts {

@@ -12,7 +12,7 @@ use skep_model::containers::shipped::{ancestors, join, split};
 use skep_model::data::seed::{Fingerprint, RECORD_FILE, Survey, SurveyQuery, names};
 
 use super::folder::{DRAFT, Folder};
-use super::record;
+use super::{database_versions, record};
 
 /// Number of other files that are named for each folder.
 const SAMPLES: usize = 3;
@@ -28,6 +28,17 @@ pub(crate) fn survey(root: &Path, query: &SurveyQuery) -> io::Result<Survey> {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{path:?} is not a path inside the volume")));
     }
     let mut survey = Survey::default();
+    for path in &query.database_folders {
+        if path.split('/').any(|name| name == "..") {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("{path:?} is not a path inside the volume"),
+            ));
+        }
+        if let Some(folder) = volume.descend(path)? {
+            survey.versions.insert(path.clone(), database_versions::read(folder)?);
+        }
+    }
     let mut others = other_files(&volume, "", &paths, 0)?;
     for path in &paths {
         let (parent, name) = split(path);

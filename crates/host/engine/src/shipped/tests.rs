@@ -140,7 +140,7 @@ fn a_link_that_a_task_made_is_never_followed() {
     let found = seed_with(&volume, &["changed/", "changed/file=2", "file=2", "new=2"]);
     assert!(found.contains(&"new=2".into()) && !found.contains(&"file=2".into()), "{found:?}");
     seed_part(&volume, "changed", &FileRules::default(), &["more=1"]);
-    assert!(survey(volume.path(), &SurveyQuery { paths: ["../file".to_owned()].into() }).is_err());
+    assert!(survey(volume.path(), &SurveyQuery::of_paths(["../file".to_owned()])).is_err());
     assert_eq!(listing(outside.path()), ["file=1"]);
 }
 
@@ -264,4 +264,23 @@ fn a_copy_loses_its_private_files_and_nothing_outside_of_it() {
     assert_eq!(listing(volume.path()), [".env>live", "a/", &link, "page=4"]);
     assert_eq!(listing(outside.path()), [".env=host"]);
     assert_eq!(seed_with(&volume, &[".env=own", "key=own"]), [".env=own", "key=own"]);
+}
+
+#[test]
+fn a_survey_reads_the_version_of_a_database_and_follows_no_link() {
+    let volume = tempfile::tempdir().unwrap();
+    let path = |name: &str| volume.path().join(name);
+    std::fs::create_dir_all(path("cache/appendonlydir")).unwrap();
+    std::fs::write(path("cache/appendonlydir/log.1.base.rdb"), b"REDIS0012\xfa\x09redis-ver\x057.4.2").unwrap();
+    std::fs::write(path("PG_VERSION"), "17\n").unwrap();
+    std::os::unix::fs::symlink("../PG_VERSION", path("cache/PG_VERSION")).unwrap();
+    std::os::unix::fs::symlink("cache", path("link")).unwrap();
+    let versions = |folders: &[&str]| {
+        let database_folders = folders.iter().map(|folder| (*folder).to_owned()).collect();
+        let found = survey(volume.path(), &SurveyQuery { database_folders, ..SurveyQuery::default() });
+        found.map(|found| format!("{:?}", found.versions)).ok()
+    };
+    let expected = r#"{"": ["PG_MAJOR=17"], "cache": ["REDIS_VERSION=7.4.2"]}"#;
+    assert_eq!(versions(&["", "cache", "link", "absent"]).as_deref(), Some(expected));
+    assert_eq!(versions(&["cache/../.."]), None);
 }

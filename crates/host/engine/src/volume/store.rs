@@ -7,6 +7,7 @@ mod devices;
 mod disks;
 mod homes;
 mod host_folder;
+mod imported;
 mod markers;
 mod plugins;
 mod removal;

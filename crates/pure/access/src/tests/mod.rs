@@ -171,6 +171,9 @@ impl Swarm {
             }
             FactRequest::FindProxyPorts => facts.proxy_ports = Some([443].into()),
             FactRequest::SurveyVolume { name, query, .. } => _ = facts.surveys.insert((name, query), None),
+            FactRequest::ExamineDatabase { service, .. } => {
+                _ = facts.examinations.insert(service, Ok(Default::default()))
+            }
             FactRequest::LookUpImages(queries) => {
                 for query in queries.into_keys() {
                     let name = query.image.familiar();

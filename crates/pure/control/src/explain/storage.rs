@@ -116,12 +116,12 @@ impl ServiceContext<'_> {
         if is_node_scoped(&self.service.spec.labels) {
             return None;
         }
-        let containers = live.iter().filter_map(|task| task.status.container.as_ref());
-        let paths = containers.map(|container| &container.anonymous_volumes).find(|paths| !paths.is_empty())?;
+        let mut of_tasks = live.iter().map(|task| Vec::from_iter(task.anonymous_data().cloned()));
+        let paths = of_tasks.find(|paths| !paths.is_empty())?;
         let says = format!(
             "The files at {} are in an anonymous volume. No move or backup has them, and each new task starts without \
              them.",
-            list(paths)
+            list(&paths)
         );
         let advice = "To keep them, save them with `docker cp`, and mount a named volume at exactly that path.";
         Some(finding(Topic::Data, says, advice.to_owned()))

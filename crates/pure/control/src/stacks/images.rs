@@ -76,7 +76,7 @@ pub(super) fn readiness(view: &View, revision: &Revision) -> Readiness {
 }
 
 /// The log index at which the revision was written.
-fn attempt_of(view: &View, revision: &Revision) -> u64 {
+pub(super) fn attempt_of(view: &View, revision: &Revision) -> u64 {
     view.get::<Revision>(&Revision::key(&revision.stack, revision.number)).map_or(0, |stored| stored.meta.version)
 }
 

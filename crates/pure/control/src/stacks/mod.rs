@@ -33,6 +33,7 @@ pub mod sealed;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod upgrade_check;
 mod write;
 
 use skep_model::Timestamp;
@@ -56,6 +57,7 @@ pub use self::progress::{ServiceProgress, Step, progress};
 pub use self::proof::proof;
 pub(crate) use self::proof::{is_restarting, needs_probation, recovery_of, recovery_proof, release_of};
 pub(crate) use self::rollback::keeps_new_image;
+pub(crate) use self::upgrade_check::upgrade_checks;
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::faults::Part;
@@ -147,6 +149,7 @@ fn step(
     let Some(rollout) = &mut status.rollout else { return };
     let prepared = match &rollout.phase {
         Phase::Fetching => fetch(plan, view, wanted, rollout.since)
+            .or_else(|| upgrade_check::await_checks(plan, view, wanted, rollout.since))
             .or_else(|| sealed::begin_try(plan, view, wanted, rollout))
             .or_else(|| data::begin(plan, view, wanted, rollout, ids)),
         Phase::Trying => sealed::await_try(view, wanted).or_else(|| data::begin(plan, view, wanted, rollout, ids)),

@@ -382,7 +382,10 @@ fn an_only_writer_is_not_replaced_while_its_host_answers_and_the_delay_begins_wi
     let status = NodeStatus { host_answers: true, ..world.view().node(&node_id).unwrap().status.clone() };
     world.apply(vec![Change::SetNodeStatus { node_id: node_id.clone(), status }]);
     world.pass(secs(48 * 3600));
-    assert!(successor(&world, &old).is_none_or(|new| new.status.state < TaskState::Starting));
+    assert_eq!(successor(&world, &old), None);
     world.apply(vec![membership::fell_silent(world.view().node(&node_id).unwrap(), world.now)]);
-    assert_eq!(seconds_until_replaced(&mut world, &old), 30);
+    world.pass(secs(29));
+    assert_eq!(successor(&world, &old), None);
+    world.pass(secs(1));
+    assert!(successor(&world, &old).is_some());
 }

@@ -76,7 +76,7 @@ pub(crate) use self::place::{
 use self::record::Records;
 pub(crate) use self::rollouts::excused_until;
 
-pub(crate) use self::backups::{keep_loaders, protected_volumes};
+pub(crate) use self::backups::{WantedLoader, keep_loaders, protected_volumes};
 pub(crate) use self::search::{ASKING, assumed_answers, awaits_answers, silent_nodes};
 pub(crate) use self::standby::bars_promotion;
 pub(crate) use self::uses::follows_volume;

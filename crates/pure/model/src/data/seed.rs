@@ -77,6 +77,14 @@ pub struct Seed {
 pub struct SurveyQuery {
     /// Paths to look at beside the recorded ones.
     pub paths: BTreeSet<String>,
+    /// Folders in which a database may have its files.
+    pub database_folders: BTreeSet<String>,
+}
+
+impl SurveyQuery {
+    pub fn of_paths(paths: impl IntoIterator<Item = String>) -> Self {
+        Self { paths: paths.into_iter().collect(), ..Self::default() }
+    }
 }
 
 /// The files of a volume, as far as they matter to a seed.
@@ -86,6 +94,8 @@ pub struct Survey {
     pub record: Record,
     /// The content at the recorded and the asked paths and their folders, and a few other files of each such folder.
     pub found: BTreeMap<String, Fingerprint>,
+    /// The versions that the files in each database's folder name, such as `PG_MAJOR=17`.
+    pub versions: BTreeMap<String, Vec<String>>,
 }
 
 /// A path at which a seed differs from the last one.
@@ -141,7 +151,7 @@ impl Seed {
     }
 
     pub fn query(&self) -> SurveyQuery {
-        SurveyQuery { paths: self.entries.keys().cloned().collect() }
+        SurveyQuery::of_paths(self.entries.keys().cloned())
     }
 
     /// The paths at which the seed differs from the record, each after its folder.

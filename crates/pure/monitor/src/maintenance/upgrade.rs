@@ -1,5 +1,6 @@
 //! Decides the order in which hosts are upgraded, and whether the swarm is well enough to restart a daemon.
 
+use skep_model::data::backup::LOADER_LABEL;
 use skep_model::monitoring::overview::Tone;
 use skep_model::nodes::node::{Node, NodeState, Reachability, Role};
 use skep_model::{NodeId, Timestamp};
@@ -65,11 +66,12 @@ pub fn node_problems(
     problems
 }
 
-/// Jobs do not count: they start, end and fail for reasons of their own.
+/// Jobs and temporary databases do not count: they start, end and fail for reasons of their own.
 pub fn service_problems(view: &View, now: Timestamp) -> Vec<String> {
     let lasting = service_rows(view, now)
         .into_iter()
-        .filter(|(service, _)| !service.spec.mode.is_job() && !view.is_scheduled(&service.spec));
+        .filter(|(service, _)| !service.spec.mode.is_job() && !view.is_scheduled(&service.spec))
+        .filter(|(service, _)| !service.spec.labels.contains_key(LOADER_LABEL));
     let unwell =
         lasting.filter(|(_, row)| row.running < row.desired || matches!(row.health.tone, Tone::Bad | Tone::Busy));
     let services = unwell.map(|(_, row)| {

@@ -120,7 +120,10 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
         Outcome::Deployed => (DEPLOYED, Vec::new()),
         Outcome::TakenBack { migrations, .. } => {
             let note = |service| format!("{service} has run, and its changes to the data stay.");
-            let has_backup = view.get::<ReleaseBackup>(kept.name).is_some_and(|it| !it.spec.snapshots.is_empty());
+            // A conversion can be taken back only before any service has met other data.
+            let is_conversion = matches!(kept.spec.data_step, DataStep::Convert(_));
+            let has_backup =
+                view.get::<ReleaseBackup>(kept.name).is_some_and(|it| !it.spec.snapshots.is_empty()) && !is_conversion;
             let good = view.last_good(&kept.spec.stack).filter(|good| has_backup && good.number < number);
             // Many programs migrate by themselves.
             let doubt = if migrations.is_empty() { "If the release has made changes to the data, " } else { "" };

@@ -108,6 +108,7 @@ impl Node {
             meanings: std::mem::take(&mut facts.meanings),
             images_on_nodes: std::mem::take(&mut facts.images_on_nodes),
             surveys: std::mem::take(&mut facts.surveys),
+            examinations: std::mem::take(&mut facts.examinations),
             ..Facts::default()
         };
         loop {
@@ -142,6 +143,10 @@ impl Node {
             FactRequest::SurveyVolume { name, home, query, is_needed } => {
                 let answer = self.survey_volume(&name, &home, &query).await;
                 facts.surveys.insert((name, query), if is_needed { Some(answer?) } else { answer.ok() });
+            }
+            FactRequest::ExamineDatabase { service, home } => {
+                let answer = self.examine_database(&service, &home).await;
+                facts.examinations.insert(service, answer);
             }
             FactRequest::ResolveImage { image, credentials } => {
                 let asked = self.resolve_image(&image, registry_auth(credentials.as_ref()));

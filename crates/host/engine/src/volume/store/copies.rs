@@ -16,6 +16,7 @@ use skep_model::{Labels, Timestamp};
 use skep_os::locked;
 
 use super::deletion::check_has_no_mount;
+use super::imported::IMPORT_NOTE;
 use super::markers::{MARKER, REMOVED, SET_ASIDE, read_marker, sync};
 use super::scratch::delete_in_background;
 use super::{DATA, DESCRIPTION, DRIVER, Entry, VolumeStore, make_folder, read_description, write_json};
@@ -75,7 +76,7 @@ pub(super) fn remove_if_empty(folder: &Path) -> bool {
     if fs::remove_dir(folder.join(DATA)).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
         return false;
     }
-    for file in [MARKER, ASIDE_NOTE, DESCRIPTION] {
+    for file in [MARKER, ASIDE_NOTE, IMPORT_NOTE, DESCRIPTION] {
         let _ = fs::remove_file(folder.join(file));
     }
     fs::remove_dir(folder).is_ok()

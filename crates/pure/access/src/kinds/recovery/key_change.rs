@@ -18,7 +18,7 @@ use crate::denied::{Denied, Result};
 use crate::request::Request;
 
 fn targets(view: &View) -> impl Iterator<Item = (TargetSlot, &BackupTarget)> {
-    TargetSlot::BOTH.into_iter().filter_map(|slot| Some((slot, view.backup_target(slot)?.spec)))
+    TargetSlot::BOTH.into_iter().filter_map(move |slot| Some((slot, view.backup_target(slot)?.spec)))
 }
 
 fn urls(view: &View) -> Vec<String> {

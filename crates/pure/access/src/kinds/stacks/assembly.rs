@@ -16,7 +16,7 @@ use skep_store::View;
 use super::images::Pins;
 use super::present::replicas;
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{keys, major_versions, members};
+use super::{database_facts, keys, members};
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
 use crate::kinds::workloads::stored_blob::{BlobId, NewBlob, StoredBlob};
@@ -68,9 +68,10 @@ pub(super) fn content(
             pins.pin_mounts(service, &earlier, &mut spec.task.container)?;
             pins.fit_architectures(service, &earlier, &mut spec.task)?;
             members::inherit_volumes(&mut spec, service, &content);
-            major_versions::recognise(request, &earlier, &mut spec.task.container);
-            major_versions::keep_folder(request.facts, &earlier, &mut spec.task.container);
-            volumes::add_of_image(&mut spec, &requested.name, &pin.volumes);
+            database_facts::recognise(request, &earlier, &mut spec.task.container);
+            database_facts::keep_folder(request.facts, &earlier, &mut spec.task.container);
+            let paths = database_facts::needed_volumes(&earlier, &spec.task.container, pin.volumes);
+            volumes::add_of_image(&mut spec, &requested.name, &paths);
             let declared_replicas = replicas(&spec);
             Ok(StackService {
                 spec,

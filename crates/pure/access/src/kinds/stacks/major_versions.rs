@@ -2,30 +2,29 @@
 //! and plans the conversion of that data (ADR 0058).
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 
+use skep_model::Labels;
 use skep_model::containers::container::HealthConfig;
-use skep_model::containers::reference::Reference;
 use skep_model::data::backup::policy::{CONSISTENCY_LABEL, DUMP, HOOK_LABEL};
 use skep_model::data::backup::{Load, Loader, TargetSlot};
-use skep_model::data::seed::SurveyQuery;
-use skep_model::data::volume::database::{Database, UnsupportedStep, mark_server};
+use skep_model::data::volume::database::{Database, UpgradeNeed};
 use skep_model::data::volume::mounts::HomedMount;
 use skep_model::deploys::stack::plan::DataPlan;
-use skep_model::deploys::stack::{Content, Conversion, DataStep, StackService};
-use skep_model::nodes::disk::is_nearly_full;
-use skep_model::services::service::{Mode, Service, ServiceSpec};
-use skep_model::services::task::{ContainerSpec, Mount, MountKind};
-use skep_model::{Labels, ServiceId};
+use skep_model::deploys::stack::{Content, Conversion, DataStep};
+use skep_model::nodes::disk::{Mark, is_nearly_full};
+use skep_model::services::service::{Mode, ServiceSpec};
+use skep_model::services::task::{Mount, MountKind};
+use skep_model::size::format_bytes;
 use skep_store::{Format, View};
 
+use super::database_facts::{ImageChange, data_of, image_changes};
 use super::present::Present;
+use super::unsupported_steps;
 use crate::denied::{Denied, Result};
-use crate::facts::{FactRequest, Facts, FoundImage, ImageQuery};
+use crate::facts::FactRequest;
 use crate::kinds::recovery::restores::{check_restorable, isolated};
-use crate::kinds::storage::volume_facts::{home, survey};
+use crate::kinds::storage::volume_facts::{home, hostname};
 use crate::request::Request;
-use crate::volume_use::written_mounts;
 
 /// A service whose image has another major version than the one that wrote its files.
 struct Mismatch<'a> {
@@ -36,7 +35,23 @@ struct Mismatch<'a> {
     of_image: u32,
 }
 
-impl Mismatch<'_> {
+impl<'a> Mismatch<'a> {
+    fn of(change: ImageChange<'a>) -> Option<Self> {
+        let ImageChange { spec, database, mount, of_data, of_image } = change;
+        let (of_files, of_image) = database.major_in(of_data).zip(database.major_in(of_image))?;
+        (database.is_bound_to_major() && of_files != of_image).then_some(Self {
+            spec,
+            database,
+            mount,
+            of_files,
+            of_image,
+        })
+    }
+
+    fn refusal(&self, advice: &str) -> Denied {
+        Denied::BadRequest(format!("nothing was deployed, because {}.\n{advice}", self.fact()))
+    }
+
     fn fact(&self) -> String {
         let Self { spec, database, mount, of_files, of_image } = self;
         let server = database.name();
@@ -44,177 +59,6 @@ impl Mismatch<'_> {
             "{} would run {server} {of_image}, which cannot read the files of {server} {of_files} in {}",
             spec.name, mount.name
         )
-    }
-}
-
-/// Returns the facts about a pinned image, if a lookup of this request has had it.
-fn found_image<'a>(facts: &'a Facts, image: &Reference) -> Option<&'a FoundImage> {
-    facts.images.iter().find_map(|(query, found)| {
-        let found =
-            found.as_ref().ok().filter(|_| query.image.path == image.path && query.image.domain == image.domain)?;
-        let digest = query.image.digest.as_ref().or(found.digest.as_ref());
-        let is_same = digest == image.digest.as_ref()
-            && (digest.is_some() || query.image.tag_or_latest() == image.tag_or_latest());
-        is_same.then_some(found)
-    })
-}
-
-/// Asks the nodes and then the registry. Returns no variables if neither tells.
-fn variables_of_image<'a>(facts: &'a Facts, container: &ContainerSpec) -> Result<&'a [String]> {
-    let Ok(image) = container.image.parse() else { return Ok(&[]) };
-    if let Some(found) = found_image(facts, &image) {
-        return Ok(&found.database_variables);
-    }
-    let mut queries = [true, false].map(|is_on_nodes| ImageQuery { image: image.clone(), is_on_nodes }).into_iter();
-    match queries.find(|query| !facts.images.contains_key(query)) {
-        Some(query) => Err(Denied::Lacks(FactRequest::LookUpImages([(query, container.pull_auth.clone())].into()))),
-        None => Ok(&[]),
-    }
-}
-
-fn major_of_image(facts: &Facts, container: &ContainerSpec) -> Result<Option<u32>> {
-    let Some(database) = Database::of(container) else { return Ok(None) };
-    Ok(database.major_of_image(variables_of_image(facts, container)?))
-}
-
-/// Makes the rules for databases apply to a server in an image of another name. `earlier` has the service's entries
-/// whose pins may be kept.
-pub(super) fn recognise(request: &Request<'_>, earlier: &[&StackService], container: &mut ContainerSpec) {
-    if request.view.format() < Format::FIFTH {
-        return;
-    }
-    let of_same_image = earlier.iter().map(|entry| &entry.spec.task.container).find(|old| old.image == container.image);
-    match of_same_image.and_then(|old| old.extras.as_ref()).filter(|extras| !extras.database.is_empty()) {
-        Some(marked) => container.extras.get_or_insert_default().database.clone_from(&marked.database),
-        None => {
-            let found = container.image.parse().ok().and_then(|image| found_image(request.facts, &image));
-            found.into_iter().for_each(|found| mark_server(container, &found.database_variables));
-        }
-    }
-}
-
-/// The official image of PostgreSQL 18 keeps its data elsewhere, and refuses the mount that all earlier files have. So
-/// it is told to use that mount. `earlier` has the service's entries whose pins may be kept.
-pub(super) fn keep_folder(facts: &Facts, earlier: &[&StackService], container: &mut ContainerSpec) {
-    let Some((database, line)) = Database::of(container).and_then(|it| Some((it, it.line_for_usual_folder()?))) else {
-        return;
-    };
-    let is_needed = match container.image.parse().ok().and_then(|image| found_image(facts, &image)) {
-        Some(found) => database.leaves_usual_folder(&found.database_variables),
-        None => earlier
-            .iter()
-            .map(|entry| &entry.spec.task.container)
-            .any(|old| old.image == container.image && old.env.contains(&line)),
-    };
-    container.env.extend(is_needed.then_some(line));
-}
-
-/// Returns the mount with the files of a database, if those exist.
-fn data_of<'a>(view: &View, spec: &'a ServiceSpec) -> Option<(Database<'a>, HomedMount)> {
-    let database = Database::of(&spec.task.container).filter(|_| !spec.mode.is_job())?;
-    let target = &spec.task.container.mounts[database.data_mount()?].target;
-    let id = view.service_named(&spec.name).map_or_else(|| ServiceId::from_bits(0), |live| live.id.clone());
-    let mount = written_mounts(view, &Service::new(id, spec.clone())).into_iter().find(|it| it.target == *target)?;
-    home(view, &mount.name).is_some().then_some((database, mount))
-}
-
-/// Reads the version from the files. Those in a host's folder, or on a node that is down, count as the live image's.
-fn major_of_files(
-    request: &Request<'_>,
-    (database, mount): &(Database<'_>, HomedMount),
-    live: Option<&ServiceSpec>,
-    wanted: u32,
-) -> Result<Option<u32>> {
-    let live = live.and_then(|live| Some((live, data_of(request.view, live)?)));
-    let live = live.filter(|(_, (_, earlier))| earlier.name == mount.name);
-    let of_live = live.iter().flat_map(|(_, (database, _))| database.version_files());
-    let query = SurveyQuery { paths: database.version_files().into_iter().chain(of_live).collect() };
-    let found = if mount.folder.is_some() { None } else { survey(request, &mount.name, query.clone(), false)? };
-    let Some(found) = found else {
-        return live.map_or(Ok(None), |(live, _)| major_of_image(request.facts, &live.task.container));
-    };
-    let majors = Vec::from_iter(query.paths.iter().filter_map(|path| Database::major_in(*found.found.get(path)?)));
-    // After `pg_upgrade`, both versions have a folder.
-    Ok(if majors.contains(&wanted) { Some(wanted) } else { majors.into_iter().max() })
-}
-
-fn mismatches<'a>(request: &Request<'_>, present: &Present<'_>, content: &'a Content) -> Result<Vec<Mismatch<'a>>> {
-    let mut all = Vec::new();
-    for spec in content.services.values().map(|entry| &entry.spec) {
-        let live = present.last_spec(&spec.name);
-        let is_as_before = live.is_some_and(|live| live.task.container.image == spec.task.container.image);
-        let Some(data) =
-            data_of(request.view, spec).filter(|(database, _)| database.is_bound_to_major() && !is_as_before)
-        else {
-            continue;
-        };
-        let Some(of_image) = major_of_image(request.facts, &spec.task.container)? else { continue };
-        if let Some(of_files) = major_of_files(request, &data, live, of_image)?.filter(|major| *major != of_image) {
-            all.push(Mismatch { spec, database: data.0, mount: data.1, of_files, of_image });
-        }
-    }
-    Ok(all)
-}
-
-/// Asks before a server gets a version that is not meant for its files. Those count as the live image's, which is a
-/// guess, so the user has the last word.
-fn confirm_unsupported_steps(
-    request: &Request<'_>,
-    present: &Present<'_>,
-    content: &Content,
-    is_confirmed: bool,
-    effects: &mut DataPlan,
-) -> Result<()> {
-    for spec in content.services.values().map(|entry| &entry.spec) {
-        let container = &spec.task.container;
-        let Some(live) = present.last_spec(&spec.name).filter(|it| it.task.container.image != container.image) else {
-            continue;
-        };
-        let Some(((database, mount), (_, of_live))) = data_of(request.view, spec).zip(data_of(request.view, live))
-        else {
-            continue;
-        };
-        if mount.name != of_live.name {
-            continue;
-        }
-        let old = variables_of_image(request.facts, &live.task.container)?;
-        let Some(step) = database.unsupported_step(old, variables_of_image(request.facts, container)?) else {
-            continue;
-        };
-        let (fact, advice) = explain(&step, present.name, &spec.name, &mount.name);
-        if !is_confirmed && !request.facts.is_plan {
-            return Err(Denied::BadRequest(format!(
-                "nothing was deployed, because {fact}.\n{advice}. `skep deploy --yes` tries it anyway"
-            )));
-        }
-        effects.changes.push(format!("{fact}. {advice}."));
-        effects.needs_confirmation = true;
-    }
-    Ok(())
-}
-
-/// Returns what is wrong with a step, and the way on.
-fn explain(step: &UnsupportedStep, stack: &str, service: &str, volume: &str) -> (String, String) {
-    let unreadable = |from: &dyn Display, to: &dyn Display| {
-        format!("{service} would go from {from} to {to}, which is not made to read the files of {from} in {volume}")
-    };
-    match step {
-        UnsupportedStep::Downgrade { from, to } => {
-            (unreadable(from, to), format!("`skep rollback {stack} --with-data` returns to an earlier version's files"))
-        }
-        UnsupportedStep::Skip { from, to, next, duty } => {
-            (unreadable(from, to), format!("Upgrade it to version {next} first{duty}"))
-        }
-        UnsupportedStep::OtherProduct { from, to } => {
-            (unreadable(from, to), "Give the new server a new volume, and export the data into it".to_owned())
-        }
-        UnsupportedStep::OtherLibrary { from, to } => (
-            format!(
-                "{service} would go from {from} C library to {to}, which sorts text in another order, so that the \
-                 indexes in {volume} would miss rows"
-            ),
-            format!("Keep an image with {from} library, or run `reindexdb --all` in {service} right after the deploy"),
-        ),
     }
 }
 
@@ -226,16 +70,16 @@ pub(super) fn plan(
     is_confirmed: bool,
     effects: &mut DataPlan,
 ) -> Result<Option<DataStep>> {
-    confirm_unsupported_steps(request, present, content, is_confirmed, effects)?;
     let mut conversions = BTreeMap::new();
-    for mismatch in mismatches(request, present, content)? {
-        let refuse = |advice: String| {
-            Denied::BadRequest(format!("nothing was deployed, because {}.\n{advice}", mismatch.fact()))
-        };
-        let conversion = conversion(request.view, present, &mismatch).map_err(refuse)?;
+    for change in image_changes(request, present, content)? {
+        unsupported_steps::confirm(request, present.name, &change, is_confirmed, effects)?;
+        let Some(mismatch) = Mismatch::of(change) else { continue };
+        let mut conversion =
+            conversion(request.view, present, &mismatch).map_err(|advice| mismatch.refusal(&advice))?;
         request.authorize(|_| Err("a new major version of a database needs the role admin".to_owned()))?;
+        conversion.needs = examine(request, &mismatch)?;
         if !is_confirmed && !request.facts.is_plan {
-            return Err(refuse("`skep deploy --yes` moves the data to the new version".to_owned()));
+            return Err(mismatch.refusal("`skep deploy --yes` moves the data to the new version"));
         }
         let Mismatch { spec, database, mount, of_files, of_image } = mismatch;
         effects.changes.push(format!(
@@ -254,12 +98,43 @@ pub(super) fn plan(
 
 /// Refuses a rollback that would leave a database on files that it cannot read.
 pub(super) fn check_rollback(request: &Request<'_>, present: &Present<'_>, content: &Content) -> Result<()> {
-    let Some(mismatch) = mismatches(request, present, content)?.into_iter().next() else { return Ok(()) };
-    Err(Denied::BadRequest(format!(
-        "nothing was rolled back, because {}.\nAdd --with-data to return to the data from before the upgrade, or deploy \
-         that image to take the present data along",
-        mismatch.fact()
-    )))
+    for change in image_changes(request, present, content)? {
+        unsupported_steps::check_rollback(present.name, &change)?;
+        if let Some(mismatch) = Mismatch::of(change) {
+            return Err(Denied::BadRequest(format!(
+                "nothing was rolled back, because {}.\nAdd --with-data to return to the data from before the upgrade, \
+                 or deploy that image to take the present data along",
+                mismatch.fact()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Asks the running server what the move needs, and refuses it if the disk lacks the room.
+fn examine(request: &Request<'_>, mismatch: &Mismatch<'_>) -> Result<Vec<UpgradeNeed>> {
+    let service = &mismatch.spec.name;
+    let Some(home) = home(request.view, &mismatch.mount.name) else { return Ok(Vec::new()) };
+    let Some(answer) = request.facts.examinations.get(service) else {
+        return Err(Denied::Lacks(FactRequest::ExamineDatabase { service: service.clone(), home: home.clone() }));
+    };
+    let examination = answer.as_ref().map_err(|reason| {
+        mismatch.refusal(&format!(
+            "Version {} must dump the data, but does not answer: {reason}. See `skep explain {service}`",
+            mismatch.of_files
+        ))
+    })?;
+    let (space, bytes) = (examination.space(), examination.needed_bytes());
+    match space.shortfall(Mark::NearlyFull, bytes) {
+        0 => Ok(examination.needs()),
+        lacking => Err(mismatch.refusal(&format!(
+            "The dump and a second copy of the data need about {}, but {} has {space}. Free {} there: see \
+             `skep node df`",
+            format_bytes(bytes),
+            hostname(request.view, home),
+            format_bytes(lacking)
+        ))),
+    }
 }
 
 /// The error says what the user must do first.
@@ -278,7 +153,7 @@ fn conversion(view: &View, present: &Present<'_>, mismatch: &Mismatch<'_>) -> st
     if live.spec.mode != (Mode::Replicated { replicas: 1 }) {
         return Err("skep moves the data only of a database with one replica".to_owned());
     }
-    if view.format() < Format::FOURTH {
+    if view.format() < Format::FIFTH {
         return Err("skep moves the data once all managers run this release: upgrade the swarm first".to_owned());
     }
     if view.is_rehearsal() {
@@ -303,7 +178,8 @@ fn conversion(view: &View, present: &Present<'_>, mismatch: &Mismatch<'_>) -> st
     let own = spec.task.container.mounts.iter().find(|own| own.target == mount.target);
     let subpath = own.and_then(|own| Some(own.volume.as_ref()?.subpath.clone())).unwrap_or_default();
     let load = Load { mount_point: mount.target.clone(), subpath, command: database.load_command() };
-    Ok(Conversion { offline: offline(&live.spec), loader: Loader { task: isolated(&spec.task, &mount.target), load } })
+    let loader = Loader { task: isolated(&spec.task, &mount.target), load };
+    Ok(Conversion { offline: offline(&live.spec), loader, needs: Vec::new() })
 }
 
 /// The database's service without any way in, and with skep's own dump as its backup.

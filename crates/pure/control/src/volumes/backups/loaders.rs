@@ -1,18 +1,27 @@
 //! Runs a temporary database server, as a service, for each restore of a database dump (ADR 0043) and for each test of
-//! a database's backup (ADR 0063). The service is removed when the host has finished its job.
+//! a database's backup (ADR 0063). The service is removed when the host has finished its job. The checks before a
+//! major upgrade run in the same way.
 
 use std::collections::BTreeSet;
 
-use skep_model::ServiceId;
 use skep_model::data::backup::{BackupRun, Job, LOADER_LABEL, Loader, Part};
 use skep_model::data::volume::mounts::SCOPE_LABEL;
+use skep_model::deploys::stack::{DataStep, Revision};
 use skep_model::services::service::{Mode, Service, ServiceSpec};
-use skep_model::services::task::{Placement, TaskState};
+use skep_model::services::task::{Placement, TaskSpec, TaskState};
+use skep_model::{NodeId, ServiceId};
 use skep_store::{Change, View};
 
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
+
+/// A temporary server that must run on a node.
+pub(crate) struct WantedLoader {
+    pub(crate) key: String,
+    pub(crate) node: NodeId,
+    pub(crate) task: TaskSpec,
+}
 
 /// Returns the key of the part's loader, if it has one.
 fn key_of(run: &str, part: &Part) -> Option<String> {
@@ -24,12 +33,21 @@ fn key_of(run: &str, part: &Part) -> Option<String> {
 }
 
 /// Like a deploy it is planned last, because a new service gets its version from the log.
-pub(crate) fn keep_loaders(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
+pub(crate) fn keep_loaders(
+    plan: &mut Plan,
+    dirty: &Dirty,
+    of_deploys: fn(&View) -> Vec<WantedLoader>,
+    ids: &mut dyn IdSource,
+) {
     let view = plan.view().clone();
-    if !(dirty.everything || dirty.resources) || !super::has_state(&view) {
+    if !(dirty.everything || dirty.resources) || !has_work(&view) {
         return;
     }
     let mut wanted = BTreeSet::new();
+    for loader in of_deploys(&view) {
+        wanted.insert(Loader::service_name(&loader.key));
+        create(plan, loader, ids);
+    }
     for run in view.all::<BackupRun>() {
         for (name, part) in &run.status.parts {
             let loader = match &part.job {
@@ -37,20 +55,10 @@ pub(crate) fn keep_loaders(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSourc
                 _ => run.spec.work.restorations().and_then(|all| all.get(name)?.loader.as_deref()),
             };
             let Some((key, loader)) = key_of(run.name, part).zip(loader) else { continue };
-            let name = Loader::service_name(&key);
-            wanted.insert(name.clone());
-            if view.service_named(&name).is_some() || part.has_begun {
-                continue;
+            wanted.insert(Loader::service_name(&key));
+            if !part.has_begun {
+                create(plan, WantedLoader { key, node: part.node.clone(), task: loader.task.clone() }, ids);
             }
-            let mut task = loader.task.clone();
-            task.placement =
-                Some(Placement { constraints: vec![format!("node.id=={}", part.node)], ..Placement::default() });
-            let labels = [(LOADER_LABEL.to_owned(), key), (SCOPE_LABEL.to_owned(), "node".to_owned())].into();
-            let spec =
-                ServiceSpec { name, labels, mode: Mode::Replicated { replicas: 1 }, task, ..ServiceSpec::default() };
-            // After a refusal the service is missing, which fails the restore.
-            let _ =
-                plan.try_push(Change::CreateService(Box::new(Service::new(ServiceId::from_bits(ids.next_id()), spec))));
         }
     }
     for service in
@@ -58,6 +66,24 @@ pub(crate) fn keep_loaders(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSourc
     {
         plan.remove_if_possible(Change::RemoveService { service_id: service.id.clone() });
     }
+}
+
+/// A swarm without backups and conversions need not look through its services.
+fn has_work(view: &View) -> bool {
+    super::has_state(view) || view.all::<Revision>().any(|stored| matches!(stored.spec.data_step, DataStep::Convert(_)))
+}
+
+/// Creates a loader's service, unless it exists.
+fn create(plan: &mut Plan, WantedLoader { key, node, mut task }: WantedLoader, ids: &mut dyn IdSource) {
+    let name = Loader::service_name(&key);
+    if plan.view().service_named(&name).is_some() {
+        return;
+    }
+    task.placement = Some(Placement { constraints: vec![format!("node.id=={node}")], ..Placement::default() });
+    let labels = [(LOADER_LABEL.to_owned(), key), (SCOPE_LABEL.to_owned(), "node".to_owned())].into();
+    let spec = ServiceSpec { name, labels, mode: Mode::Replicated { replicas: 1 }, task, ..ServiceSpec::default() };
+    // After a refusal the service is missing, which fails the work that waits for it.
+    let _ = plan.try_push(Change::CreateService(Box::new(Service::new(ServiceId::from_bits(ids.next_id()), spec))));
 }
 
 /// The reason why a part's loader will not start. Its host reports all later failures.

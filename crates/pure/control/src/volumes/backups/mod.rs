@@ -41,7 +41,7 @@ use skep_model::resource::ONLY;
 use skep_store::View;
 
 use self::histories::Histories;
-pub(crate) use self::loaders::keep_loaders;
+pub(crate) use self::loaders::{WantedLoader, keep_loaders};
 use self::run::{HOST_AWAITED, Run, Scene};
 use super::record::Records;
 use super::uses::Uses;

@@ -5,19 +5,22 @@
 //! like any other program that writes to a volume.
 
 mod commands;
+pub mod files;
 mod images;
 mod servers;
 mod steps;
+mod upgrade;
 mod versions;
 
 pub use self::commands::{Database, START_FILE};
 pub use self::images::{facts_of_image, mark_server};
 use self::servers::{SERVERS, Server};
 pub use self::steps::{Series, UnsupportedStep};
+pub use self::upgrade::{Examination, UpgradeNeed};
 use super::writers::Program;
 use crate::path::clean;
 use crate::services::storage::{holds_data, is_within};
-use crate::services::task::{ContainerSpec, Mount};
+use crate::services::task::{ContainerSpec, Mount, Task};
 
 /// Programs and words of a shell that are followed by the command which they run.
 const WRAPPERS: [&str; 13] =
@@ -91,10 +94,14 @@ fn folder_of(server: &Server, container: &ContainerSpec) -> String {
         "" => own.get(at + 1).copied(),
         joined => joined.strip_prefix('='),
     });
-    let variables = container.env.iter().filter_map(|variable| variable.split_once('='));
-    let of_variable = variables.filter(|(name, _)| *name == server.folder_variable).map(|(_, value)| value).next_back();
-    let named = of_option.into_iter().chain(of_variable).find(|folder| folder.starts_with('/'));
-    clean(named.unwrap_or(server.folder))
+    let of_variables = server.folder_variables.iter().filter_map(|name| value_in(&container.env, name));
+    let named = of_option.into_iter().chain(of_variables).find(|folder| folder.starts_with('/'));
+    // A mount of all homes, or of the host's root, tells nothing about the image.
+    let is_mounted = |folder: &&str| {
+        let mut written = container.mounts.iter().filter(|mount| !mount.read_only).map(|mount| clean(&mount.target));
+        written.any(|target| is_within(folder, &target) && !["/", "/home"].contains(&target.as_str()))
+    };
+    clean(named.or_else(|| server.other_folders.iter().copied().find(is_mounted)).unwrap_or(server.folder))
 }
 
 /// The name of a file that shows that a folder has the database of this server.
@@ -122,6 +129,14 @@ pub fn unkept_folder(container: &ContainerSpec) -> Option<&'static str> {
 
 pub fn is_server(container: &ContainerSpec) -> bool {
     server(container).is_some()
+}
+
+impl Task {
+    /// The paths of the container's anonymous volumes, without one that only lies around a database's mount.
+    pub fn anonymous_data(&self) -> impl Iterator<Item = &String> {
+        let paths = self.status.container.iter().flat_map(|status| &status.anonymous_volumes);
+        paths.filter(|path| !Database::of(&self.spec.container).is_some_and(|it| it.is_around_data(path)))
+    }
 }
 
 #[cfg(test)]
@@ -174,6 +189,21 @@ mod tests {
             assert_eq!(folder(image, command, variable).as_deref(), Some(expected), "{command}");
         }
         assert_eq!(folder("postgres", "psql", "PGDATA=/data"), None);
+    }
+
+    #[test]
+    fn a_mount_tells_that_the_image_has_another_makers_folder() {
+        for (image, target, expected) in [
+            ("bitnami/postgresql", "/bitnami/postgresql", "/bitnami/postgresql/data"),
+            ("bitnami/mariadb", "/bitnami", "/bitnami/mariadb/data"),
+            ("bitnami/mysql", "/bitnami/mysql/data", "/bitnami/mysql/data"),
+            ("bitnami/mongodb", "/bitnami/mongodb", "/bitnami/mongodb/data/db"),
+            ("postgres", "/home", "/var/lib/postgresql/data"),
+        ] {
+            let container = container(image, "", target);
+            assert_eq!(data_folder(&container).as_deref(), Some(expected), "{image}");
+            assert_eq!(Database::of(&container).unwrap().follows_passwords(), image == "postgres");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::variables::{StackVariable, Variables};
 use crate::NetworkId;
 use crate::containers::secret::SecretBytes;
 use crate::data::backup::{Loader, Restoration};
-use crate::data::volume::database;
+use crate::data::volume::database::{self, UpgradeNeed};
 use crate::networking::network::NetworkSpec;
 use crate::services::service::ServiceSpec;
 use crate::services::storage::holds_data;
@@ -54,6 +54,9 @@ pub struct Conversion {
     pub offline: ServiceSpec,
     /// The new image, which loads it.
     pub loader: Loader,
+    /// What the new image must be shown to have before the old server is closed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<UpgradeNeed>,
 }
 
 impl DataStep {

@@ -119,3 +119,35 @@ pub(crate) fn isolated(task: &TaskSpec, mount_point: &str) -> TaskSpec {
     let restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
     TaskSpec { container, resources, restart: Some(restart), ..TaskSpec::default() }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loader_gets_no_socket_and_writes_to_no_folder_of_the_host() {
+        let bind = |source: &str, target: &str, read_only| Mount {
+            kind: MountKind::Bind,
+            source: source.into(),
+            target: target.into(),
+            read_only,
+            ..Mount::default()
+        };
+        let scratch = |target: &str| Mount { kind: MountKind::Volume, target: target.into(), ..Mount::default() };
+        for (mount, expected) in [
+            (bind("/srv/agent.sock", "/agent.sock", true), None),
+            (bind("/srv/agent.sock", "/run/agent.sock", false), None),
+            (bind("/srv/db", "/data", false), Some(scratch("/data"))),
+            (bind("/srv/sockets", "/var/run/postgresql", false), Some(scratch("/var/run/postgresql"))),
+            (bind("/srv/logs", "/var/log/mysql", false), Some(scratch("/var/log/mysql"))),
+            (bind("/srv/keys", "/run/secrets/db", false), Some(bind("/srv/keys", "/run/secrets/db", true))),
+            (bind("/srv/keys", "/run/keys", true), Some(bind("/srv/keys", "/run/keys", true))),
+            (bind("/srv/settings", "/etc/db", false), Some(bind("/srv/settings", "/etc/db", true))),
+            (Mount { source: "uploads".into(), ..scratch("/uploads") }, Some(scratch("/uploads"))),
+        ] {
+            let mut task = TaskSpec::default();
+            task.container.mounts.push(mount.clone());
+            assert_eq!(isolated(&task, "/data").container.mounts, Vec::from_iter(expected), "{}", mount.target);
+        }
+    }
+}

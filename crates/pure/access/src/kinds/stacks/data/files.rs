@@ -250,7 +250,7 @@ fn check_added_data(
         has_data && !part.is_empty() && !known.contains(part) && !consent.leave_data.contains(&tree.shown(part))
     });
     for part in added {
-        let query = SurveyQuery { paths: [part.to_owned()].into() };
+        let query = SurveyQuery::of_paths([part.to_owned()]);
         let Some(survey) = survey(request, volume, query, true)? else { continue };
         if !survey.found.iter().any(|(path, found)| is_in(path, part) && (path != part || !found.is_folder())) {
             let (data, place) = (tree.shown(part), describe(request.view, volume));

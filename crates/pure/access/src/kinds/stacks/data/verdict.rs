@@ -135,7 +135,7 @@ mod tests {
         let record = seed(shipped).entries;
         let untouched = record.iter().map(|(path, seeded)| (path.clone(), seeded.content));
         let written = written.split_whitespace().map(|path| (path.to_owned(), Fingerprint::FOREIGN));
-        let survey = Survey { found: untouched.chain(written).collect(), record };
+        let survey = Survey { found: untouched.chain(written).collect(), record, ..Survey::default() };
         let mut requested = TreeRequest { seed: seed(local), earlier: Some(Tree::default()), ..TreeRequest::default() };
         setting(&mut requested);
         let judge = Judge::new(&requested, &survey);

@@ -138,7 +138,7 @@ impl Check<'_, '_> {
             return Ok(false);
         };
         let path = join(part, file);
-        let found = survey(self.request, name, SurveyQuery { paths: [path.clone()].into() }, false)?;
+        let found = survey(self.request, name, SurveyQuery::of_paths([path.clone()]), false)?;
         Ok(found.is_some_and(|survey| survey.found.contains_key(&path)))
     }
 
@@ -241,7 +241,7 @@ impl Check<'_, '_> {
 
     /// Whether a part of a volume has more than the project's files. Without an answer it may.
     fn has_data(&self, container: &ContainerSpec, volume: &str, part: &str) -> Result<bool> {
-        let query = SurveyQuery { paths: [part.to_owned()].into() };
+        let query = SurveyQuery::of_paths([part.to_owned()]);
         let Some(survey) = survey(self.request, volume, query, false)? else {
             return Ok(home(self.request.view, volume).is_some());
         };

@@ -26,9 +26,10 @@ impl<'a> Database<'a> {
     /// Also takes an image of another name for the server whose usual folder it writes to.
     pub fn guessed(container: &'a ContainerSpec) -> Option<Self> {
         let has_folder = |server: &&Server| {
-            let parent = server.folder.trim_end_matches("/data");
-            let mut written = container.mounts.iter().filter(|mount| !mount.read_only);
-            !server.may_be_cache && written.any(|mount| is_within(&clean(&mount.target), parent))
+            let folders = server.other_folders.iter().chain([&server.folder]);
+            let mut parents = folders.map(|folder| folder.trim_end_matches("/data"));
+            let written = || container.mounts.iter().filter(|mount| !mount.read_only);
+            !server.may_be_cache && parents.any(|parent| written().any(|it| is_within(&clean(&it.target), parent)))
         };
         Some(Self { server: any_server(container).or_else(|| SERVERS.iter().find(has_folder))?, container })
     }
@@ -109,7 +110,12 @@ impl<'a> Database<'a> {
         let line = command_line(self.container);
         let mut options = words(&line).map(|word| word.split('=').next().unwrap_or(word));
         let is_prevented = options.any(|option| self.server.options_against_passwords.contains(&option));
-        if is_prevented { &[] } else { self.server.passwords }
+        // The start script of Bitnami's images passes no option on, and admits nobody without the old password.
+        if is_prevented || is_within(&folder_of(self.server, self.container), "/bitnami") {
+            &[]
+        } else {
+            self.server.passwords
+        }
     }
 
     /// Whether a new password in its variables is the server's after the next start.
@@ -122,18 +128,25 @@ impl<'a> Database<'a> {
         self.command(&format!("due={}\nbefore_start \"$@\"\nexec \"$@\"", quoted(&variables.join(" "))))
     }
 
-    fn command(self, calls: &str) -> String {
+    pub(super) fn command(self, calls: &str) -> String {
         let mut text = format!("folder={}\n", quoted(&folder_of(self.server, self.container)));
         let mut arguments = self.container.command.iter().chain(&self.container.args);
         if let Some(password) = arguments.find(|word| *word == "--requirepass").and_then(|_| arguments.next()) {
             text += &format!("given_password={}\n", quoted(password));
         }
-        let lines = include_str!("common.sh").lines().chain(self.server.script.lines()).map(str::trim_start);
-        text.extend(lines.filter(|line| !line.is_empty() && !line.starts_with('#')).flat_map(|line| [line, "\n"]));
-        text + calls
+        text + &functions_of(self.server) + calls
     }
 }
 
-fn quoted(text: &str) -> String {
+pub(super) fn functions_of(server: &Server) -> String {
+    without_comments(include_str!("common.sh")) + &without_comments(server.script)
+}
+
+pub(super) fn without_comments(script: &str) -> String {
+    let lines = script.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
+
+pub(super) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

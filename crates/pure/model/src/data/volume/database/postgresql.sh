@@ -1,19 +1,91 @@
 # shellcheck shell=sh disable=SC2034,SC2154
 user=$(value POSTGRES_USER)
 user=${user:-postgres}
+password_variables=POSTGRES_PASSWORD
+# In Bitnami's image the admin is always postgres. The usual password is that of the application's user, if it has one.
+if [ -n "${BITNAMI_APP_NAME:-}" ]; then
+    user=postgres
+    case $(value POSTGRESQL_USERNAME POSTGRES_USERNAME POSTGRES_USER POSTGRESQL_USER) in
+        '' | postgres) password_variables='POSTGRESQL_PASSWORD POSTGRES_PASSWORD' ;;
+        *) password_variables='POSTGRESQL_POSTGRES_PASSWORD POSTGRES_POSTGRES_PASSWORD' ;;
+    esac
+fi
 # Debian's packages keep most programs outside the path.
 for programs in /usr/lib/postgresql/*/bin; do PATH=$PATH:$programs; done
 
-is_ready() { pg_isready -q -h 127.0.0.1 -U "$user" -d postgres; }
+# Bitnami's image sets a new server up on loopback.
+is_ready() {
+    { [ -z "${BITNAMI_APP_NAME:-}" ] || grep -qE ': 0+:[0-9A-F]{4} 0+:0+ 0A' /proc/net/tcp; } &&
+        pg_isready -q -h 127.0.0.1 -U "$user" -d postgres
+}
 
-as_admin() { PGPASSWORD=$(value POSTGRES_PASSWORD) PGUSER=$user "$@"; }
+# shellcheck disable=SC2086 # it has several words
+admin_password() { value $password_variables; }
+
+as_admin() { PGPASSWORD=$(admin_password) PGUSER=$user "$@"; }
 
 sql() { as_admin psql -qwX -v ON_ERROR_STOP=1 -d postgres "$@"; }
 
 dump() {
-    due=POSTGRES_PASSWORD
-    guard=$(print_guard) && printf '%s\n' "$guard" | sed 's/^/ /' && print_settings &&
-        printf '%s\n' "-- password: $(digest_of_passwords)" && as_admin pg_dumpall -w --clean --if-exists
+    due=$password_variables
+    digests=$(list_databases) && guard=$(print_guard) || return
+    versions=$(for_each_database "SELECT extversion FROM pg_extension WHERE extname = 'timescaledb';" | sql -At) || return
+    printf '%s\n' "$guard" | sed 's/^/ /' && print_settings && printf '%s\n' "-- password: $(digest_of_passwords)" &&
+        as_admin pg_dumpall -w --clean --if-exists | keep_existing_roles | pin_timescaledb "$versions"
+}
+
+# Prints the digests of the databases' names, which need no quotes, in the order of a dump.
+list_databases() {
+    sql -Atc "SELECT md5(datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2
+        ORDER BY datname <> 'template1', datname"
+}
+
+# for_each_database STATEMENT: prints commands with which psql runs it in each of `digests` that the server has.
+for_each_database() {
+    for digest in $digests; do
+        printf '%s\n' "\\set digest $digest"
+        cat <<'END'
+SELECT count(*) > 0 AS is_there, min('dbname=''' || regexp_replace(datname, E'[\\\\'']', E'\\\\\\&', 'g') || '''') AS target
+    FROM pg_database WHERE md5(datname) = :'digest' \gset
+\if :is_there
+\connect -reuse-previous=on :"target"
+END
+        printf '%s\n' "$1" '\endif'
+    done
+}
+
+# Copies a dump so that it drops no role, and creates only those that the server lacks. Every server has its admin.
+keep_existing_roles() {
+    while IFS= read -r line; do
+        case $line in
+            'DROP ROLE IF EXISTS '*';') continue ;;
+            'CREATE ROLE '*';') line="DO \$skep\$ BEGIN $line EXCEPTION WHEN duplicate_object THEN NULL; END \$skep\$;" ;;
+        esac
+        printf '%s\n' "$line"
+        case $line in '\connect '*) break ;; esac
+    done
+    cat
+}
+
+# pin_timescaledb VERSIONS: copies a dump. TimescaleDB's own tables fit only the version that has written them, and can
+# be loaded only in its mode for restores. Each database has a version of its own.
+pin_timescaledb() {
+    [ -n "$1" ] || { cat; return; }
+    VERSIONS=$1 LC_ALL=C awk '
+        BEGIN { split(ENVIRON["VERSIONS"], versions) }
+        is_data { is_data = $0 != "\\."; print; next }
+        /^COPY .* FROM stdin;$/ { is_data = 1 }
+        sub(/^CREATE EXTENSION IF NOT EXISTS timescaledb WITH SCHEMA /, "") {
+            schema = substr($0, 1, length($0) - 1)
+            print "CREATE EXTENSION IF NOT EXISTS timescaledb WITH SCHEMA " schema " VERSION \"" versions[++count] "\";"
+            print "SELECT " schema ".timescaledb_pre_restore();"
+            next
+        }
+        schema != "" && $0 == "-- PostgreSQL database dump complete" {
+            print "SELECT " schema ".timescaledb_post_restore();"
+            schema = ""
+        }
+        { print }'
 }
 
 refuse_tables() {
@@ -27,9 +99,8 @@ END
 }
 
 # A dump drops the databases that it has, and changes roles. So it begins with commands that make psql refuse a server
-# in use. They know a database by the digest of its name, which needs no quotes. `dump` indents them for `adapt_dump`.
+# in use. `dump` indents them for `adapt_dump`.
 print_guard() {
-    digests=$(sql -Atc "SELECT md5(datname) FROM pg_database WHERE datallowconn") || return
     printf '%s\n' '\set stops_at_errors :ON_ERROR_STOP' '\set ON_ERROR_STOP on'
     refuse_tables
     printf '%s\n' "\\set digests '$(printf %s "$digests" | tr '\n' ' ')'"
@@ -40,17 +111,7 @@ SELECT count(*) > 0 AS has_others FROM pg_database
 DO $$ BEGIN RAISE 'this server has databases that the dump lacks: load it into an empty server'; END $$;
 \endif
 END
-    for digest in $digests; do
-        printf '%s\n' "\\set digest $digest"
-        cat <<'END'
-SELECT count(*) > 0 AS is_there, min('dbname=''' || regexp_replace(datname, E'[\\\\'']', E'\\\\\\&', 'g') || '''') AS target
-    FROM pg_database WHERE md5(datname) = :'digest' \gset
-\if :is_there
-\connect -reuse-previous=on :"target"
-END
-        refuse_tables
-        printf '%s\n' '\endif'
-    done
+    for_each_database "$(refuse_tables)"
     printf '%s\n' '\connect postgres' '\set ON_ERROR_STOP :stops_at_errors'
 }
 
@@ -90,8 +151,9 @@ ALTER ROLE CURRENT_USER RESET ALL;
 END
 }
 
-# Copies a dump, without the lines that drop and create the roles in $1: the admin cannot drop itself. The settings come
-# last, and one that this version lacks is passed over.
+# adapt_dump ROLES ADMIN: copies a dump, without the lines with which older ones drop and create these roles: the admin
+# cannot drop itself. The settings come last, and one that this version lacks is passed over. The line with the admin's
+# password goes to the file `held`, because the load must log in again for each database.
 adapt_dump() {
     newline=$(printf '\n.') && newline=${newline%.}
     settings=
@@ -100,6 +162,7 @@ adapt_dump() {
             '-- setting: '*) settings=$settings${line#-- setting: }$newline ;;
             # The variable is as it was at the dump, so a password that was set by SQL stays.
             '-- password: '*) [ "${line#-- password: }" != "$(digest_of_passwords)" ] || record_passwords ;;
+            "ALTER ROLE $2 WITH "*';') printf '%s\n' "$line" >"$held" && continue ;;
             'DROP ROLE IF EXISTS '* | 'CREATE ROLE '*)
                 role=${line#DROP ROLE IF EXISTS } && role=${role#CREATE ROLE }
                 case $newline$1$newline in *"$newline${role%;}$newline"*) continue ;; esac
@@ -112,37 +175,46 @@ adapt_dump() {
 }
 
 load() {
-    due=POSTGRES_PASSWORD
-    await_server && empty_server </dev/null && find_folder &&
+    due=$password_variables
+    await_server && empty_server </dev/null && find_folder && held=$(mktemp /dev/shm/skep.XXXXXX) &&
         kept=$(sql -Atc "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname !~ '^pg_'" </dev/null) &&
-        adapt_dump "$kept" | sql -o /dev/null &&
+        admin=$(sql -Atc 'SELECT quote_ident(current_user)' </dev/null) &&
+        adapt_dump "$kept" "$admin" | sql -o /dev/null &&
         as_admin vacuumdb -qw --all --analyze-only
 }
 
-after_load() { { has_passwords || set_password; } && admit_md5; }
-
-# Up to version 13 the image has stored passwords as MD5 hashes, and later ones admit only SCRAM. The method md5 admits
-# both.
-admit_md5() {
-    rules=$(sql -Atc "SELECT current_setting('hba_file') FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%' LIMIT 1")
-    # A file outside the data is the owner's.
-    case $rules in "$(sql -Atc 'SHOW data_directory')"/*) ;; *) return 0 ;; esac
-    changed=$(sed -E 's/^(host.*[[:space:]])scram-sha-256/\1md5/' "$rules") && printf '%s\n' "$changed" >"$rules"
+# All is done in one session, after which the admin may have a password that no variable tells.
+after_load() {
+    rules=$({
+        hide_statements && cat "$held" && { has_passwords || print_new_password; }
+        echo "SELECT current_setting('hba_file') FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%'
+            AND $HAS_RULES_IN_DATA LIMIT 1;"
+    } | NEW_PASSWORD=$(admin_password) sql -At) && rm "$held" && { [ -z "$rules" ] || admit_md5 "$rules"; }
 }
 
-set_password() {
-    NEW_PASSWORD=$(value POSTGRES_PASSWORD) && export NEW_PASSWORD
-    [ -n "$NEW_PASSWORD" ] || return 0
-    sql <<'END'
+# A file outside the data is the owner's.
+HAS_RULES_IN_DATA="strpos(current_setting('hba_file'), current_setting('data_directory') || '/') = 1"
+
+# admit_md5 FILE: up to version 13 the image has stored passwords as MD5 hashes, and later ones admit only SCRAM. The
+# method md5 admits both.
+admit_md5() { changed=$(sed -E 's/^(host.*[[:space:]])scram-sha-256/\1md5/' "$1") && printf '%s\n' "$changed" >"$1"; }
+
+hide_statements() {
+    echo 'SET log_statement = none; SET log_min_error_statement = panic; SET default_transaction_read_only = off;'
+}
+
+# Prints commands that give the admin the password in psql's variable NEW_PASSWORD.
+print_new_password() {
+    [ -z "$(admin_password)" ] || cat <<'END'
 \set new `printf %s "$NEW_PASSWORD"`
-SET log_statement = none;
-SET log_min_error_statement = panic;
 SELECT NOT pg_is_in_recovery() AS is_primary \gset
 \if :is_primary
 ALTER ROLE CURRENT_USER PASSWORD :'new';
 \endif
 END
 }
+
+set_password() { { hide_statements && print_new_password; } | NEW_PASSWORD=$(admin_password) sql; }
 
 # takes_options COMMAND…: whether further arguments go to the server. A script of the user's would ignore them.
 takes_options() {
@@ -181,15 +253,19 @@ has_primary_data() {
 }
 
 # A first server, which no client finds, sets the password and ends. It has the service's own settings, such as those
-# that archive the log.
+# that archive the log, but asks for no password: the old one is unknown.
 before_start() {
     has_primary_data && has_passwords && return 0
-    if takes_options "$@" && has_primary_data; then
-        start_helper "$@" -c listen_addresses= -c unix_socket_directories=/dev/shm -p 5432
-        (export PGHOST=/dev/shm PGPORT=5432 && await_helper pg_isready -q -U "$user" -d postgres && set_password) &&
+    if takes_options "$@" && has_primary_data && private=$(mktemp -d /dev/shm/skep.XXXXXX); then
+        echo 'local all all trust' >"$private/rules"
+        # The image's start script goes on as this user.
+        [ "$(id -u)" != 0 ] || chown -R postgres "$private"
+        start_helper "$@" -c listen_addresses= -c "unix_socket_directories=$private" -c "hba_file=$private/rules" -p 5432
+        (export PGHOST="$private" PGPORT=5432 && await_helper pg_isready -q -U "$user" -d postgres && set_password) &&
             record_passwords || report_failure "$user"
         kill -INT "$helper"
         wait "$helper"
+        rm -rf "$private"
     else
         # The server adopts this process, and takes any other exit code than 0 for a crash of its own.
         ({ await_server && set_password && record_passwords; } || report_failure "$user") </dev/null &

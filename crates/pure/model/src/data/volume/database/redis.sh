@@ -6,7 +6,7 @@ find_password() {
         if [ -f "$place" ]; then
             REDISCLI_AUTH=$(cat "$place")
         else
-            REDISCLI_AUTH=${given_password:-$(value REDIS_PASSWORD)}
+            REDISCLI_AUTH=${given_password:-$(value REDIS_PASSWORD VALKEY_PASSWORD)}
         fi
         export REDISCLI_AUTH
         redis-cli ping 2>&1 | grep -E 'NOAUTH|WRONGPASS' >/dev/null || return 0
@@ -29,7 +29,10 @@ await_state() { until redis-cli info "$1" | grep "^$2" >/dev/null; do kill -0 "$
 # A running server reads no file. So a second one serves the dump, and the first copies it as a replica.
 load() {
     await_server && find_password && copy=$(mktemp -d) && cat >"$copy/dump.rdb" || return 1
-    redis-server --port 6399 --bind 127.0.0.1 --dir "$copy" --save '' --repl-diskless-sync-delay 0 >/dev/null &
+    # The image's start script loads these modules, without which their keys cannot be read.
+    set --
+    for module in /usr/local/lib/redis/modules/*.so; do [ ! -f "$module" ] || set -- "$@" --loadmodule "$module"; done
+    redis-server --port 6399 --bind 127.0.0.1 --dir "$copy" --save '' --repl-diskless-sync-delay 0 "$@" >/dev/null &
     source=$!
     redis-cli replicaof 127.0.0.1 6399 | grep OK >/dev/null &&
         await_state replication master_link_status:up &&

@@ -11,10 +11,12 @@ pub(super) struct Server {
     pub(super) port: u16,
     /// The folder in which its official image keeps the data.
     pub(super) folder: &'static str,
+    /// The folders of other makers' images: Bitnami's, and timescaledb-ha.
+    pub(super) other_folders: &'static [&'static str],
     /// The option that names another folder.
     pub(super) folder_option: &'static str,
-    /// The variable that does so, or an empty text.
-    pub(super) folder_variable: &'static str,
+    /// The variables that do so. The first is the official image's.
+    pub(super) folder_variables: &'static [&'static str],
     /// A file that every such folder has.
     pub(super) first_file: &'static str,
     /// True if it often runs without data to keep, so that it gets the rules of any other writer.
@@ -37,6 +39,8 @@ impl Server {
     }
 }
 
+pub(super) static POSTGRESQL: &Server = &SERVERS[0];
+
 pub(super) static SERVERS: [Server; 4] = [
     Server {
         name: "PostgreSQL",
@@ -44,8 +48,9 @@ pub(super) static SERVERS: [Server; 4] = [
         programs: &["postgres"],
         port: 5432,
         folder: "/var/lib/postgresql/data",
+        other_folders: &["/bitnami/postgresql/data", "/home/postgres/pgdata/data"],
         folder_option: "-D",
-        folder_variable: "PGDATA",
+        folder_variables: &["PGDATA", "POSTGRESQL_DATA_DIR"],
         first_file: "PG_VERSION",
         may_be_cache: false,
         passwords: &["POSTGRES_PASSWORD"],
@@ -60,8 +65,9 @@ pub(super) static SERVERS: [Server; 4] = [
         programs: &["mysqld", "mysqld_safe", "mariadbd", "mariadbd-safe"],
         port: 3306,
         folder: "/var/lib/mysql",
+        other_folders: &["/bitnami/mariadb/data", "/bitnami/mysql/data"],
         folder_option: "--datadir",
-        folder_variable: "",
+        folder_variables: &[],
         first_file: "ibdata1",
         may_be_cache: false,
         passwords: &["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD", "MARIADB_PASSWORD", "MYSQL_PASSWORD"],
@@ -76,8 +82,9 @@ pub(super) static SERVERS: [Server; 4] = [
         programs: &["mongod"],
         port: 27017,
         folder: "/data/db",
+        other_folders: &["/bitnami/mongodb/data/db"],
         folder_option: "--dbpath",
-        folder_variable: "",
+        folder_variables: &[],
         first_file: "WiredTiger",
         may_be_cache: false,
         passwords: &["MONGO_INITDB_ROOT_PASSWORD"],
@@ -93,8 +100,9 @@ pub(super) static SERVERS: [Server; 4] = [
         programs: &["redis-server", "valkey-server"],
         port: 6379,
         folder: "/data",
+        other_folders: &["/bitnami/redis/data", "/bitnami/valkey/data"],
         folder_option: "--dir",
-        folder_variable: "",
+        folder_variables: &[],
         first_file: "dump.rdb",
         may_be_cache: true,
         passwords: &[],

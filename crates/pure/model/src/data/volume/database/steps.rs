@@ -17,7 +17,7 @@ const fn series(major: u32, minor: u32) -> Series {
 
 impl Series {
     /// Takes `8.0.4`, or a package's version such as `1:11.8.2+maria`.
-    fn parse(version: &str) -> Option<Self> {
+    pub(super) fn parse(version: &str) -> Option<Self> {
         let without_epoch = version.rsplit(':').next()?;
         let mut numbers = without_epoch.split(|letter: char| !letter.is_ascii_digit()).map(str::parse);
         Some(Self { major: numbers.next()?.ok()?, minor: numbers.next()?.ok()? })
@@ -40,6 +40,8 @@ struct Product {
     has_own_format_from: Series,
     /// What the owner must do while the required series runs, as the end of a sentence.
     duty: &'static str,
+    /// True if a newer server may change its files long before they name it.
+    files_may_lag: bool,
 }
 
 const ANY: Series = series(0, 0);
@@ -51,6 +53,7 @@ static PRODUCTS: [Product; 5] = [
         next_required: |_| None,
         has_own_format_from: ANY,
         duty: "",
+        files_may_lag: true,
     },
     Product {
         name: "MySQL",
@@ -59,6 +62,7 @@ static PRODUCTS: [Product; 5] = [
         next_required: |from| first_after(from, &[series(5, 7), series(8, 0), series(8, 4), series(9, 7)]),
         has_own_format_from: series(8, 0),
         duty: "",
+        files_may_lag: false,
     },
     Product {
         name: "MongoDB",
@@ -69,6 +73,7 @@ static PRODUCTS: [Product; 5] = [
         },
         has_own_format_from: ANY,
         duty: ", and raise the files to that version there with the command setFeatureCompatibilityVersion",
+        files_may_lag: false,
     },
     Product {
         name: "Redis",
@@ -76,6 +81,7 @@ static PRODUCTS: [Product; 5] = [
         next_required: |_| None,
         has_own_format_from: series(7, 4),
         duty: "",
+        files_may_lag: true,
     },
     Product {
         name: "Valkey",
@@ -83,6 +89,7 @@ static PRODUCTS: [Product; 5] = [
         next_required: |_| None,
         has_own_format_from: series(9, 0),
         duty: "",
+        files_may_lag: true,
     },
 ];
 
@@ -123,15 +130,29 @@ fn c_library(image: &[String]) -> Option<&'static str> {
 }
 
 impl Database<'_> {
-    /// Compares two images by the results of [`super::facts_of_image`].
-    pub fn unsupported_step(self, old_image: &[String], new_image: &[String]) -> Option<UnsupportedStep> {
+    /// Returns the facts that count for data with these [files](super::files). `has_run` is true if the server of the
+    /// last image has started on them.
+    pub fn facts_of_data<'a>(self, files: &'a [String], last_image: &'a [String], has_run: bool) -> &'a [String] {
+        let image_counts = if self.is_bound_to_major() {
+            // Only the image tells the C library.
+            self.major_in(files) == self.major_in(last_image)
+        } else {
+            self.product(files).zip(self.product(last_image)).is_some_and(|((writer, written), (server, version))| {
+                has_run && server.files_may_lag && (writer.name != server.name || written < version)
+            })
+        };
+        if image_counts { last_image } else { files }
+    }
+
+    /// Compares the result of [`Self::facts_of_data`] with that of [`super::facts_of_image`].
+    pub fn unsupported_step(self, data: &[String], image: &[String]) -> Option<UnsupportedStep> {
         if self.is_bound_to_major() {
             // A new major version gets its data by a dump, which builds all indexes again.
-            let keeps_files = self.major_of_image(old_image) == self.major_of_image(new_image);
-            let (from, to) = c_library(old_image).zip(c_library(new_image))?;
+            let keeps_files = self.major_in(data) == self.major_in(image);
+            let (from, to) = c_library(data).zip(c_library(image))?;
             return (keeps_files && from != to).then_some(UnsupportedStep::OtherLibrary { from, to });
         }
-        let ((old, from), (new, to)) = self.product(old_image).zip(self.product(new_image))?;
+        let ((old, from), (new, to)) = self.product(data).zip(self.product(image))?;
         if old.name != new.name {
             let (of_files, of_image) = (format!("{} {from}", old.name), format!("{} {to}", new.name));
             let step = UnsupportedStep::OtherProduct { from: of_files, to: of_image };
