@@ -42,7 +42,7 @@ fn deploy(swarm: &mut Swarm, service: &Value, consent: Consent) -> Result<String
 }
 
 /// Changes the service as `docker service update` does.
-fn update(swarm: &mut Swarm, edit: impl FnOnce(&mut ServiceSpec)) -> Result<Reply, Denied> {
+pub(crate) fn update(swarm: &mut Swarm, edit: impl FnOnce(&mut ServiceSpec)) -> Result<Reply, Denied> {
     let service = swarm.view().service_named("shop_db").expect("the service exists");
     let (version, mut spec) = (service.meta.version, Box::new(service.spec.clone()));
     edit(&mut spec);

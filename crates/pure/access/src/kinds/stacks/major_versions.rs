@@ -17,12 +17,13 @@ use skep_model::services::task::{Mount, MountKind};
 use skep_model::size::format_bytes;
 use skep_store::{Format, View};
 
-use super::database_facts::{ImageChange, data_of, image_changes};
+use super::database_facts::image_changes;
 use super::present::Present;
 use super::unsupported_steps;
 use crate::denied::{Denied, Result};
 use crate::facts::FactRequest;
 use crate::kinds::recovery::restores::{check_restorable, isolated};
+use crate::kinds::storage::database_files::{ImageChange, data_of};
 use crate::kinds::storage::volume_facts::{home, hostname};
 use crate::request::Request;
 

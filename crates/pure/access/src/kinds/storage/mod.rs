@@ -2,6 +2,7 @@
 //! that keep any write from losing data are here too.
 
 pub(crate) mod data_rules;
+pub(super) mod database_files;
 pub(crate) mod earlier_states;
 pub(crate) mod pairs;
 pub(super) mod two_copies;

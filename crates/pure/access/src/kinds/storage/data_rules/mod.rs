@@ -1,10 +1,11 @@
 //! The data-loss checks, which every write passes (ADR 0057). They compare the swarm before and after the write,
-//! whichever command or API made it, and ask four questions:
+//! whichever command or API made it, and ask five questions:
 //!
 //! | question | file |
 //! |---|---|
 //! | Would a second server, or another stack, write to the same data? | [`writers`], [`owners`] |
 //! | Would a path in a container no longer lead to its data? | [`readers`] |
+//! | Would a database's files get a server that is not made for them? | [`servers`] |
 //! | Would the backup policy of a volume get weaker? | [`protection`] |
 //! | Would an environment variable lose its value? | [`variables`] |
 //!
@@ -18,6 +19,7 @@ mod owners;
 mod permit;
 mod protection;
 mod readers;
+mod servers;
 mod variables;
 mod writers;
 
@@ -55,6 +57,7 @@ pub(crate) fn enforce(request: &Request<'_>, intent: &Intent, mut admitted: Admi
         writers::check(request, &comparison, spec, &mut findings);
         owners::check(&comparison, spec, &mut findings);
         readers::check(request, &comparison, spec, &mut findings)?;
+        servers::check(request, &comparison, spec, &mut findings)?;
         protection::check(request, &comparison, spec, &mut findings);
         inherited.extend(protection::hand_over(request, &comparison, spec, &mut findings));
         // The lost variables are the cause of the empty passwords, and one consent is enough.
