@@ -4,6 +4,7 @@
 //! An import leaves a note beside the files. The first writer records its decision there, so that the next start
 //! completes the work after a crash, and removes the note at the end.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -20,10 +21,10 @@ use crate::volume::{Result, VolumeError};
 
 pub(super) const IMPORT_NOTE: &str = "imported.json";
 
-/// The files of the user `from` go to another user and group. The note has `null` until that is decided.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+/// The files of the users `from` go to another user and group. The note has `null` until that is decided.
+#[derive(Serialize, Deserialize)]
 struct Handover {
-    from: u32,
+    from: BTreeSet<u32>,
     uid: u32,
     gid: u32,
 }
@@ -60,7 +61,7 @@ fn give(folder: &Path, data: &Path, uid: u32, gid: u32) -> Result<()> {
         write_json(&note, &handover)?;
     }
     if let Some(handover) = handover {
-        let given = File::open(data).and_then(|top| hand_over(&OwnedFd::from(top), handover));
+        let given = File::open(data).and_then(|top| hand_over(&OwnedFd::from(top), &handover));
         given.and_then(|()| skep_os::sync::file_system(data)).map_err(VolumeError::io("change the owner of", data))?;
     }
     fs::remove_file(&note).map_err(VolumeError::io("remove", &note))?;
@@ -69,14 +70,17 @@ fn give(folder: &Path, data: &Path, uid: u32, gid: u32) -> Result<()> {
 
 /// Root can write anyway. If the user has the top folder or anything in it, the owners are those of a server.
 fn decide(data: &Path, uid: u32, gid: u32) -> io::Result<Option<Handover>> {
-    let from = fs::metadata(data)?.uid();
-    let is_users = |entry: fs::DirEntry| entry.metadata().is_ok_and(|facts| facts.uid() == uid);
-    let can_write = uid == 0 || uid == from || fs::read_dir(data)?.flatten().any(is_users);
+    // An archive need not have an entry for its top folder, which is then root's.
+    let mut from = BTreeSet::from([fs::metadata(data)?.uid()]);
+    for entry in fs::read_dir(data)? {
+        from.insert(entry?.metadata()?.uid());
+    }
+    let can_write = uid == 0 || from.contains(&uid);
     Ok((!can_write).then_some(Handover { from, uid, gid }))
 }
 
 /// `pinned` is a file, a folder, or a link itself. An import limits the depth of its folders.
-fn hand_over(pinned: &OwnedFd, handover: Handover) -> io::Result<()> {
+fn hand_over(pinned: &OwnedFd, handover: &Handover) -> io::Result<()> {
     let status = rustix::fs::fstat(pinned)?;
     if FileType::from_raw_mode(status.st_mode) == FileType::Directory {
         for entry in fs::read_dir(format!("/proc/self/fd/{}", pinned.as_raw_fd()))? {
@@ -87,7 +91,7 @@ fn hand_over(pinned: &OwnedFd, handover: Handover) -> io::Result<()> {
             }
         }
     }
-    if status.st_uid == handover.from {
+    if handover.from.contains(&status.st_uid) {
         let (uid, gid) = (Uid::from_raw(handover.uid), Gid::from_raw(handover.gid));
         rustix::fs::chownat(pinned, "", Some(uid), Some(gid), AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW)?;
     }
@@ -103,7 +107,7 @@ mod tests {
     const PATHS: [&str; 6] = ["data", "data/inner", "data/inner/own", "data/inner/other", "data/link", "outside"];
 
     /// Makes [`PATHS`] with these owners, and returns their owners after the start of a task of `user`.
-    fn after_start(owners: [u32; 6], note: Option<Handover>, user: u32) -> [u32; 6] {
+    fn after_start(owners: [u32; 6], note: Option<&Handover>, user: u32) -> [u32; 6] {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         fs::create_dir_all(path("data/inner")).unwrap();
@@ -127,13 +131,15 @@ mod tests {
         let of_laptop = [501, 501, 501, 7, 501, 501];
         assert_eq!(after_start(of_laptop, None, 33), [33, 33, 33, 7, 33, 501]);
         assert_eq!(after_start(of_laptop, None, 0), of_laptop);
+        let without_top_folder = [0, 501, 501, 7, 501, 501];
+        assert_eq!(after_start(without_top_folder, None, 33), [33, 33, 33, 7, 33, 501]);
         let of_server = [0, 33, 33, 0, 0, 0];
         assert_eq!(after_start(of_server, None, 33), of_server);
     }
 
     #[test]
     fn a_change_of_owners_that_a_crash_has_interrupted_is_completed() {
-        let begun = Some(Handover { from: 501, uid: 33, gid: 33 });
-        assert_eq!(after_start([501, 33, 33, 7, 501, 501], begun, 33), [33, 33, 33, 7, 33, 501]);
+        let begun = Some(Handover { from: [501].into(), uid: 33, gid: 33 });
+        assert_eq!(after_start([501, 33, 33, 7, 501, 501], begun.as_ref(), 33), [33, 33, 33, 7, 33, 501]);
     }
 }
