@@ -187,7 +187,10 @@ async fn put_key_when_idle(api: &Api, request: &KeyChange) -> anyhow::Result<Tar
         match api.call_patiently("PUT", &format!("{TARGET}/key"), request).await {
             Err(error) if refusal(&error) == Some(StatusCode::CONFLICT) => {
                 if !std::mem::replace(&mut has_told, true) {
-                    eprintln!("Waiting until the target is idle: `skep backup status` shows its work.");
+                    eprintln!(
+                        "Waiting until the target is idle: `skep backup status` shows its work. If that is another \
+                         change of the key, this key replaces the one that it has printed."
+                    );
                 }
                 tokio::time::sleep(PAUSE).await;
             }

@@ -14,7 +14,7 @@ use skep_model::data::backup::{
     Target, TargetSlot, Work,
 };
 use skep_model::data::volume::claims::VolumeClaim;
-use skep_model::data::volume::{Home, Marker, Origin, Volume, VolumeStatus};
+use skep_model::data::volume::{Home, HostVolumes, Marker, Origin, Volume, VolumeStatus};
 use skep_model::deploys::stack::{Ended, Outcome, Phase, Stack};
 use skep_model::id::base36_25;
 use skep_model::nodes::constraint::{Constraint, STANDS_IN_LABEL};
@@ -299,6 +299,14 @@ impl<'a> Draft<'a> {
         for data in skep_access::data_without_home(self.old) {
             let sentences = if data.is_of_service { &mut self.recovery.missing } else { &mut self.plan };
             sentences.push(format!("The {} {} is in no backup.", data.kind, data.name));
+        }
+        let reports = self.old.nodes().filter_map(|node| self.old.get::<HostVolumes>(node.id.as_str()));
+        let plain = BTreeSet::from_iter(reports.flat_map(|it| &it.spec.servers).map(|server| server.name.as_str()));
+        if !plain.is_empty() {
+            self.plan.push(format!(
+                "Containers of `docker run` and `docker compose up` are in no backup: start {} again yourself.",
+                Vec::from_iter(plain).join(", ")
+            ));
         }
         let node = Some(self.restorer.node.clone());
         self.recovery.steps.extend(

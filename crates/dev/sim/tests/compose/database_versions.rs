@@ -3,14 +3,17 @@
 
 use serde_json::json;
 use skep_access::{Consent, Intent, StackRollback};
+use skep_control::membership;
 use skep_model::TaskId;
 use skep_model::data::backup::{BackupTarget, RecoveryKey, ReleaseBackup, Retention, Target};
 use skep_model::data::volume::database::Examination;
+use skep_model::data::volume::mounts::LEAVE_LABEL;
 use skep_model::deploys::stack::{Outcome, Revision};
 use skep_model::resource::{ONLY, Resource};
 use skep_monitor::maintenance::upgrade::service_problems;
 
-use crate::swarm::{DATABASE_FOLDER, STACK, Swarm};
+use crate::data::update;
+use crate::swarm::{DATABASE_FOLDER, STACK, Swarm, node_id};
 
 fn compose(image: &str) -> String {
     let folder = match image.split(':').next() {
@@ -79,6 +82,31 @@ fn the_version_of_the_files_decides_unless_they_lag_behind_their_server() {
         );
         assert_eq!(submit(&mut swarm, next, true), "", "the user has the last word");
     }
+}
+
+#[test]
+fn an_update_of_one_service_to_a_server_that_cannot_read_its_files_needs_the_label() {
+    let mut swarm = deployed("mariadb:11.4", "MARIADB_VERSION=11.4.2");
+    let mut update_to = |image: &str, labels: &[(&str, &str)]| {
+        let answer = update(&mut swarm, |spec| {
+            image.clone_into(&mut spec.task.container.image);
+            spec.labels.extend(labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        });
+        answer.err().map(|denied| format!("{denied:?}")).unwrap_or_default()
+    };
+    assert_eq!(update_to("mariadb:11.8", &[]), "");
+    let refusal = update_to("mariadb:10.6", &[]);
+    assert!(refusal.contains("from 11.4 to 10.6") && refusal.contains(LEAVE_LABEL), "{refusal}");
+    assert_eq!(update_to("mariadb:10.6", &[(LEAVE_LABEL, "shop_data")]), "");
+}
+
+#[test]
+fn a_deploy_warns_that_data_on_a_host_that_is_down_gets_no_snapshot() {
+    let mut swarm = deployed("mariadb:11.4", "MARIADB_VERSION=11.4.2");
+    let down = membership::down(swarm.view(), &node_id(1), "heartbeat failure", swarm.now);
+    swarm.commit(Vec::from_iter(down));
+    let warnings = swarm.submit(&compose("mariadb:11.8"), Consent::default(), true).unwrap().warnings.concat();
+    assert!(warnings.contains("shop_data: skep cannot take a snapshot on a host that is down"), "{warnings}");
 }
 
 #[test]

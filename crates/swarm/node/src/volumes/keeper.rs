@@ -30,6 +30,8 @@ use crate::member::Member;
 
 /// Delay after the disk could not be read or tidied.
 const RETRY: Duration = Duration::from_secs(5);
+/// How often the disk's room is read. A deploy decides by it, and by the sizes, whether a snapshot fits.
+const ROOM_PERIOD: Duration = Duration::from_secs(3);
 
 pub(super) struct Keeper {
     member: Arc<Member>,
@@ -55,6 +57,18 @@ async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at.into()).await,
         None => std::future::pending().await,
+    }
+}
+
+/// Returns when the room differs from the reported one.
+async fn room_changes(store: &VolumeStore, disk: Option<&HostVolumes>) {
+    let reported = disk.and_then(|disk| disk.room_bytes);
+    loop {
+        tokio::time::sleep(ROOM_PERIOD).await;
+        let store = store.clone();
+        if Some(sizes::room(blocking(move || store.space()).await, reported)) != reported {
+            return;
+        }
     }
 }
 
@@ -119,6 +133,7 @@ impl Keeper {
                 () = orders.differ_from(self.orders.as_ref()) => true,
                 Ok(()) = changes.changed() => true,
                 () = sleep_until(self.look_again_at) => true,
+                () = room_changes(&self.store, self.disk.as_deref()) => true,
                 Ok(()) = self.block_copies.changed() => false,
             };
         }
@@ -135,6 +150,9 @@ impl Keeper {
         };
         let disk = Arc::new(blocking(survey).await?);
         self.sizes.follow(&disk, Instant::now());
+        if disk.room_bytes != reported {
+            self.sizes.hasten();
+        }
         self.disk = Some(disk.clone());
         if let Some(orders) = &self.orders {
             self.arrivals.follow(orders, &disk);

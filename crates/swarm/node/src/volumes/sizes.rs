@@ -18,11 +18,13 @@ const REST_FACTOR: u32 = 100;
 const TOLERANCE: u64 = 20;
 /// The same for the room.
 const ROOM_TOLERANCE: u64 = 10;
+/// Smaller changes of the room are ignored, so that a full disk causes no stream of reports.
+const LEAST_ROOM_CHANGE: u64 = 16 << 20;
 
 /// Returns the room to report: the earlier figure, unless it has really changed.
 pub(super) fn room(space: Space, reported: Option<u64>) -> u64 {
     let room = space.free.saturating_sub(space.bytes_at(Mark::Pressure));
-    reported.filter(|old| old.abs_diff(room) <= old / ROOM_TOLERANCE).unwrap_or(room)
+    reported.filter(|old| old.abs_diff(room) <= LEAST_ROOM_CHANGE.max(old / ROOM_TOLERANCE)).unwrap_or(room)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +45,8 @@ struct Size {
     bytes: Option<u64>,
     replaced: ReplacedFiles,
     due: Instant,
+    /// The end of the rest after the last walk.
+    rested: Instant,
 }
 
 #[derive(Default)]
@@ -74,8 +78,14 @@ impl Sizes {
                 bytes: None,
                 replaced: ReplacedFiles::default(),
                 due: now + FIRST_DELAY,
+                rested: now + FIRST_DELAY,
             });
         }
+    }
+
+    /// Measures again as soon as the rest allows, because the disk's room has changed.
+    pub(super) fn hasten(&mut self) {
+        self.0.values_mut().for_each(|size| size.due = size.due.min(size.rested));
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -97,7 +107,8 @@ impl Sizes {
         let took: Duration = results.iter().map(|measured| measured.took).sum();
         for Measured { subject, bytes, replaced, .. } in results {
             let Some(size) = self.0.get_mut(&subject) else { continue };
-            size.due = now + SHORTEST_PERIOD.max(took * REST_FACTOR);
+            size.rested = now + took * REST_FACTOR;
+            size.due = size.rested.max(now + SHORTEST_PERIOD);
             let is_news = |new: &u64| size.bytes.is_none_or(|old| old.abs_diff(*new) > old / TOLERANCE);
             size.bytes = bytes.filter(is_news).or(size.bytes);
             if bytes.is_some() {
@@ -159,5 +170,8 @@ mod tests {
         assert_eq!(measure(Some(1_040), 3_000), (Some(1_000), 300));
         assert_eq!(measure(None, 1), (Some(1_000), 60));
         assert_eq!(measure(Some(1_060), 1), (Some(1_060), 60));
+        let usual = sizes.next_due().unwrap();
+        sizes.hasten();
+        assert_eq!(usual - sizes.next_due().unwrap(), Duration::from_millis(59_900));
     }
 }

@@ -12,7 +12,7 @@ use skep_store::View;
 
 use super::present::Present;
 use crate::kinds::recovery::backups::list;
-use crate::kinds::storage::volume_facts::{hostname, is_at_home};
+use crate::kinds::storage::volume_facts::{home, hostname, is_at_home, is_up};
 use crate::volume_use::{left_out_of_backups, written_by_stack, written_mounts};
 
 /// A further snapshot is expected to add what the volume has grown by, and one part in this many of the rest.
@@ -38,12 +38,8 @@ struct Need<'a> {
 impl LocalSnapshots {
     /// Takes all volumes of the stack if they fit, or else those of its databases, which a migration changes.
     pub fn of(view: &View, stack: &str) -> Self {
-        if view.as_preview(stack).is_some() {
-            return Self::default();
-        }
-        let left_out = left_out_of_backups(view);
-        let written = written_by_stack(view, stack).into_iter().filter(|name| !left_out.contains(name));
-        let mut needs = BTreeMap::from_iter(written.filter_map(|name| Some((name.clone(), need(view, &name)?))));
+        let needs = to_save(view, stack).filter_map(|name| Some((name.clone(), need(view, &name)?)));
+        let mut needs = BTreeMap::from_iter(needs);
         let all = BTreeSet::from_iter(needs.keys().cloned());
         let Some(shortage) = shortage(view, &needs) else { return Self { taken: all, ..Self::default() } };
         let databases = view.services_of(stack).filter(|service| database::is_server(&service.spec.task.container));
@@ -53,6 +49,11 @@ impl LocalSnapshots {
         let taken = if self::shortage(view, &needs).is_none() { needs.into_keys().collect() } else { BTreeSet::new() };
         Self { lacking: &all - &taken, taken, shortage }
     }
+}
+
+fn to_save(view: &View, stack: &str) -> impl Iterator<Item = String> {
+    let (left_out, is_preview) = (left_out_of_backups(view), view.as_preview(stack).is_some());
+    written_by_stack(view, stack).into_iter().filter(move |name| !is_preview && !left_out.contains(name))
 }
 
 /// Returns `None` if the data is out of reach, or its host makes no local snapshots.
@@ -76,7 +77,8 @@ fn shortage(view: &View, needs: &BTreeMap<String, Need<'_>>) -> Option<String> {
         let bytes = needs.values().filter(|need| need.node == node).map(|need| need.bytes).fold(0, u64::saturating_add);
         let host = hostname(view, node);
         (bytes >= room).then(|| {
-            format!("a snapshot needs {} on {host}, which can spare {}", format_bytes(bytes), format_bytes(room))
+            let spare = if room == 0 { "no room".to_owned() } else { format!("only {}", format_bytes(room)) };
+            format!("a snapshot needs {} on {host}, which has {spare} to spare", format_bytes(bytes))
         })
     })
 }
@@ -87,11 +89,14 @@ pub(super) fn warn_if_no_way_back(present: &Present<'_>, content: &Content) -> O
     let before = |name: &str| present.live_spec(name).or_else(|| Some(&present.good?.content.services.get(name)?.spec));
     let changer = content.data_changer(before).filter(|_| view.backup_target(TargetSlot::First).is_none())?;
     let LocalSnapshots { lacking, shortage, .. } = LocalSnapshots::of(view, present.name);
-    (!lacking.is_empty()).then(|| {
-        format!(
-            "there is no way back if {changer} changes the data in {}: {shortage}. Free some space, or set a place for \
-             backups with `skep backup target set URL`",
-            list(lacking)
-        )
-    })
+    let is_away = |name: &String| home(view, name).is_some_and(|node| !is_up(view, node));
+    let away = BTreeSet::from_iter(to_save(view, present.name).filter(is_away));
+    let causes = [
+        (lacking, format!("{shortage}. Free some space, or set a place for backups with `skep backup target set URL`")),
+        (away, "skep cannot take a snapshot on a host that is down".to_owned()),
+    ];
+    let sentences = causes.into_iter().filter(|(volumes, _)| !volumes.is_empty()).map(|(volumes, cause)| {
+        format!("there is no way back if {changer} changes the data in {}: {cause}", list(volumes))
+    });
+    sentences.reduce(|first, second| format!("{first}. Also, {second}"))
 }

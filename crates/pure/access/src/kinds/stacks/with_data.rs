@@ -31,9 +31,12 @@ pub(super) fn restorations(
     let (before, release) = find(view, target).ok_or_else(|| {
         let others = view.revisions(stack).into_iter().filter(|it| find(view, it).is_some()).map(|it| it.number);
         let other = others.max().map(|other| format!(" `skep rollback {stack} {other} --with-data` has one."));
+        let (cause, restore) = match view.backup_target(TargetSlot::First) {
+            Some(_) => ("", format!(", and `skep backup restore --stack {stack}` takes any snapshot")),
+            None => (" Without a backup target, only the newest two snapshots are kept.", String::new()),
+        };
         refuse(format!(
-            "no later deploy has taken a backup of it.{} A rollback without --with-data needs none, and `skep backup \
-             restore --stack {stack}` takes any snapshot",
+            "no later deploy has taken a backup of it.{cause}{} A rollback without --with-data needs none{restore}",
             other.unwrap_or_default()
         ))
     })?;
