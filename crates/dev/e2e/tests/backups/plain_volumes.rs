@@ -23,6 +23,7 @@ fn the_volume_of_a_plain_container_and_each_hosts_own_copy_come_back() {
         swarm.await_status(&format!("{name} protected @yearly"));
     }
 
+    swarm.sh("skep backup restore --yes cache").fails("own copy: cache@node1, cache@node2");
     swarm.sh("skep backup restore --yes cache@node2").fails("--as NAME");
     swarm.sh("skep backup restore --yes cache@node2 --as rescued --node node1").ok();
     swarm.says("docker run --rm -v rescued:/data busybox cat /data/rows", "of 2");

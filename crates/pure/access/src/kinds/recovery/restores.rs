@@ -60,7 +60,8 @@ pub(crate) fn start(request: &Request<'_>, requested: &VolumeRestoreRequest) -> 
     let lineage = lineage(view, &renamed.listings, &requested.swarm).map_err(Denied::BadRequest)?;
     let catalog = Catalog::new(&renamed.listings, lineage, request.facts.now);
     ask_for_group_members(view, &catalog, requested)?;
-    let Choice { snapshots, mut notes } = choose(view, &catalog, requested).map_err(refuse)?;
+    let Choice { snapshots, mut notes } =
+        choose(view, &catalog, requested).map_err(|reason| refuse(reason + &name_copies(view, requested)))?;
 
     let plan = Vec::from_iter(snapshots.values().map(|snapshot| snapshot.short_id())).join(",");
     if !requested.plan.is_empty() && requested.plan != plan {
@@ -92,6 +93,14 @@ pub(crate) fn start(request: &Request<'_>, requested: &VolumeRestoreRequest) -> 
     let mut admitted = create_run(request, "volume.restore", list(sources), run(Work::Restore { volumes, node }))?;
     admitted.reply.plan = plan;
     Ok(admitted.warning(consequences).warning(notes))
+}
+
+/// The end of a refusal, if the backups of a requested volume have the names of its nodes' copies.
+fn name_copies(view: &View, requested: &VolumeRestoreRequest) -> String {
+    let Selection::Volumes(names) = &requested.selection else { return String::new() };
+    let is_meant = |copy: &String| !names.contains(copy) && names.contains(volume_of(copy));
+    let copies = Vec::from_iter(crate::plain_copies::plain_copies(view).into_keys().filter(is_meant));
+    if copies.is_empty() { String::new() } else { format!(". Each node has its own copy: {}", list(copies)) }
 }
 
 /// A stack gets the volumes that can be restored. `notes` gets a sentence on each of the others.
