@@ -7,9 +7,11 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use skep_e2e::Lab;
 use skep_e2e::database::image;
+use skep_e2e::shell::Shell;
 
 use crate::backups::swarm::Swarm;
 use crate::deploy::project::{Project, has};
+use crate::kubernetes::cluster::Cluster;
 
 const COMPOSE: &str = "
 services:
@@ -57,8 +59,8 @@ const PSQL: &str = "skep exec -T db psql -qAt -v ON_ERROR_STOP=1";
 /// Newer tools put a random key into each dump.
 const CONTENT: &str = "skep exec -T db pg_dumpall | grep -v 'restrict '";
 
-/// `flags` are those of the target.
-fn deploy<'a>(swarm: &'a Swarm, flags: &str, compose: &str) -> Project<'a> {
+/// Makes the image `own-db`.
+fn build_image(swarm: &Shell) {
     let tools = ["bin/pg_dump", "bin/pg_dumpall", "bin/psql", "bin/pg_isready", "bin/vacuumdb"];
     let installation = image::installation();
     let major = installation.file_name().expect("a version").display();
@@ -74,6 +76,11 @@ fn deploy<'a>(swarm: &'a Swarm, flags: &str, compose: &str) -> Project<'a> {
     swarm.lab.docker_with_input(1, &import, &image::archive(&tools)).ok();
     swarm.write("Dockerfile", &DOCKERFILE.replace("OWNER", &image::USER.to_string()));
     swarm.sh("docker build --quiet --tag own-db - <Dockerfile").ok();
+}
+
+/// `flags` are those of the target.
+fn deploy<'a>(swarm: &'a Swarm, flags: &str, compose: &str) -> Project<'a> {
+    build_image(swarm);
     swarm.set_target(&format!("$PWD/target {flags}"));
     let shop = Project::new(swarm, "shop", compose);
     shop.write("start", START);
@@ -191,6 +198,61 @@ fn files_are_protected_only_once_the_server_has_started_on_them() {
     swarm.soon(STATUS, "shop_data protected database started.");
     swarm.soon("echo [$(docker service ls --format '{{.Name}}') $(docker volume ls -q)]", "[shop_db shop_data]");
     swarm.soon("skep alert ls | grep -c backup | sed s/^/count=/", "count=0");
+}
+
+/// The admin's name is in a Secret, and the start script in a `ConfigMap`. A copy that has a network does not start.
+const STATEFUL_SET: &str = "
+apiVersion: v1
+kind: Secret
+metadata: {name: admin}
+stringData: {POSTGRES_USER: keeper}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: scripts}
+data:
+  start: |
+    if [ -e $PGDATA/PG_VERSION ]; then test ! -e /sys/class/net/eth0; else initdb -U $POSTGRES_USER --no-sync; fi
+    exec postgres -h '*' -k '' -c jit=off -c fsync=off
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      volumes: [{name: scripts, configMap: {name: scripts}}]
+      containers:
+      - name: db
+        image: postgres:own
+        envFrom: [{secretRef: {name: admin}}]
+        env: [{name: PGDATA, value: /var/lib/postgresql/data/files}]
+        readinessProbe: {exec: {command: [pg_isready]}, periodSeconds: 1}
+        volumeMounts:
+        - {name: rows, mountPath: /var/lib/postgresql/data, subPath: part}
+        - {name: scripts, mountPath: /start, subPath: start}
+  volumeClaimTemplates:
+  - metadata: {name: rows}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+";
+
+#[test]
+fn the_database_of_a_pod_opens_its_backup_with_its_secrets_and_without_a_network() {
+    let cluster = Cluster::new(1, 0);
+    build_image(&cluster);
+    cluster.sh("docker tag own-db postgres:own").ok();
+    cluster.apply(STATEFUL_SET);
+    cluster.await_rollout("statefulset/db");
+    let rename = |from: &str, to: &str| format!("kubectl exec db-0 -- sh -c 'mv $PGDATA/{from} $PGDATA/{to}'");
+    cluster.sh(&rename("pg_notify", "notify")).ok();
+    cluster.sh("mkdir $OTHER_DISK/target; skep backup target set $OTHER_DISK/target >key").ok();
+    cluster.soon(STATUS, "The database did not open its backup: it exited with code 1 and printed");
+
+    cluster.sh(&format!("{}; skep backup now", rename("notify", "pg_notify"))).ok();
+    cluster.soon(STATUS, "rows-db-0 protected database started.");
+    cluster.soon("echo [$(kubectl get pods -o name)]", "[pod/db-0]");
 }
 
 #[test]
