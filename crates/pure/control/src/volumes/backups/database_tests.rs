@@ -7,8 +7,8 @@ use skep_model::NodeId;
 use skep_model::data::backup::{DatabaseTest, Job, Part, Work};
 use skep_model::deploys::stack::Stack;
 
-use super::run::{Run, Scene};
-use super::{progress, releases};
+use super::releases;
+use super::run::{CANCELLED, Run, Scene};
 use crate::volumes::record::report;
 
 /// The name that a test reserves in place of its volume's, so that the swarm has one temporary server at a time.
@@ -54,6 +54,6 @@ pub(super) fn begin(scene: &Scene<'_>, run: &mut Run, name: &str) {
             .insert(name.to_owned(), Part { node, job: Job::DatabaseTest(Box::new(test)), has_begun: false });
     } else {
         // The test stays due.
-        run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
+        run.status.failures.insert(name.to_owned(), CANCELLED.to_owned());
     }
 }

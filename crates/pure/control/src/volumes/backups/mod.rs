@@ -42,7 +42,7 @@ use skep_store::View;
 
 use self::histories::Histories;
 pub(crate) use self::loaders::{WantedLoader, keep_loaders};
-use self::run::{HOST_AWAITED, Run, Scene};
+use self::run::{CANCELLED, HOST_AWAITED, Run, Scene};
 use super::record::Records;
 use super::uses::Uses;
 use crate::ctx::IdSource;
@@ -143,7 +143,7 @@ fn begin_waiting(scene: &mut Scene<'_>, runs: &mut [Run], of_other_target: &[Run
         let skips_state = is_for_deploy && (awaits_state || !outdated.is_subset(&needed));
         let is_free = needed.is_disjoint(&taken) && !of_other_target.iter().any(|other| yields_to(run, &needed, other));
         if run.spec.is_cancelled {
-            progress::fail_all(scene, run, progress::CANCELLED);
+            progress::fail_all(scene, run, CANCELLED);
         } else if scene.target.is_none() && !run.spec.is_local {
             progress::fail_all(scene, run, "the swarm has no backup target; set one with `skep backup target set`");
         } else if scene.view.is_rehearsal() && !run.spec.work.is_restore() {

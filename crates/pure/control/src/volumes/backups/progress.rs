@@ -8,11 +8,9 @@ use skep_model::nodes::disk::is_nearly_full;
 use skep_model::nodes::node::NodeState;
 use skep_store::View;
 
-use super::run::{GivenUp, HOST_AWAITED, Run, Scene};
+use super::run::{CANCELLED, GivenUp, HOST_AWAITED, Run, Scene};
 use super::{restore, set_aside};
 use crate::volumes::record::report;
-
-pub(super) const CANCELLED: &str = "it was cancelled";
 
 pub(super) fn advance(scene: &mut Scene<'_>, run: &mut Run) {
     if run.status.parts.is_empty() {

@@ -19,6 +19,7 @@ use crate::volumes::uses::Uses;
 
 /// Time for which a run waits for a host that is down or says nothing. A short outage does not end a long upload.
 pub(super) const HOST_AWAITED: Duration = Duration::from_mins(1);
+pub(super) const CANCELLED: &str = "it was cancelled";
 
 pub(super) struct Scene<'a> {
     pub(super) view: &'a View,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use skep_model::data::backup::{Details, Job, Part, Work};
 use skep_model::data::volume::{SetAsideCopy, SpentCopy};
 
-use super::run::{Run, Scene};
-use super::{progress, save};
+use super::run::{CANCELLED, Run, Scene};
+use super::save;
 use crate::volumes::policies::stack_of;
 use crate::volumes::record::{Record, is_ready, report};
 
@@ -41,7 +41,7 @@ fn first_due<'a>(scene: &'a Scene<'_>, volume: &'a Record) -> Option<(&'a SpentC
 pub(super) fn begin(scene: &Scene<'_>, run: &mut Run, name: &str) {
     let due = scene.records.get(name).and_then(|volume| Some((volume, first_due(scene, volume)?)));
     let Some((volume, (spent, copy))) = due else {
-        run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
+        run.status.failures.insert(name.to_owned(), CANCELLED.to_owned());
         return;
     };
     let policy = scene.protection(name).unwrap_or_default();

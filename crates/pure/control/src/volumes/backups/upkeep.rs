@@ -5,8 +5,8 @@ use skep_model::NodeId;
 use skep_model::data::backup::{BackupRun, Job, Part, ReleaseBackup, Retention, SWARM_STATE, Snapshot, Work};
 use skep_store::View;
 
-use super::run::{Run, Scene};
-use super::{database_tests, progress};
+use super::database_tests;
+use super::run::{CANCELLED, Run, Scene};
 use crate::volumes::policies;
 
 pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
@@ -40,7 +40,7 @@ fn node_for(scene: &Scene<'_>, name: &str) -> Option<NodeId> {
 pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
     let Some(node) = node_for(scene, name) else {
         // The history still asks for it, so a new run is made when there is a node.
-        run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
+        run.status.failures.insert(name.to_owned(), CANCELLED.to_owned());
         return;
     };
     let (now, retention) = (scene.plan.now(), retention(scene, name).unwrap_or(Retention::EVERYTHING));
@@ -49,7 +49,7 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
     history.needs_upkeep = false;
     let gives_up_broken = std::mem::take(&mut history.gives_up_broken);
     let Some(last_good) = history.last_good.as_ref().filter(|last| last.details.swarm == owner) else {
-        run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
+        run.status.failures.insert(name.to_owned(), CANCELLED.to_owned());
         return;
     };
     let recent_trial = history.trial.as_ref().filter(|trial| trial.is_recent(now));
