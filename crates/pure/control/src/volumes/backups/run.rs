@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_access::PlainCopy;
-use skep_model::data::backup::{BackupRun, BackupTarget, Protection, RunStatus, Stage, TargetSlot, Work};
+use skep_model::data::backup::{
+    BackupRun, BackupTarget, Details, Lineage, Protection, RunStatus, Stage, TargetSlot, Work,
+};
 use skep_model::id::base36_25;
 use skep_model::resource::Resource;
 use skep_model::{NodeId, Timestamp};
@@ -134,4 +136,14 @@ impl Run {
             plan.push(plan.view().put(Resource::with_status(&self.name, self.spec, self.status)));
         }
     }
+}
+
+/// The details that every snapshot has.
+pub(super) fn details(scene: &Scene<'_>, name: &str) -> Details {
+    let last_good = scene.histories.get(name).and_then(|history| history.last_good.as_ref());
+    let misdated = last_good.filter(|last| last.moment > scene.plan.now() && scene.view.has_full_backups());
+    let supersedes = Vec::from_iter(misdated.map(|last| last.id.clone()));
+    let Lineage { owner, ancestors } = scene.view.lineage();
+    let began_at = scene.view.has_full_backups().then(|| scene.plan.now());
+    Details { swarm: owner, began_at, ancestors: ancestors.into_keys().collect(), supersedes, ..Details::default() }
 }

@@ -5,16 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_access::PlainCopy;
 use skep_model::data::backup::policy::{CONSISTENCY_LABEL, DEFAULT_MAX_PAUSE, DUMP};
-use skep_model::data::backup::{
-    BackupHistory, Details, Job, Lineage, MAX_VOLUMES_PER_RUN, Method, Part, SWARM_STATE, subject,
-};
+use skep_model::data::backup::{BackupHistory, Details, Job, MAX_VOLUMES_PER_RUN, Method, Part, SWARM_STATE, subject};
 use skep_model::data::volume::Marker;
 use skep_model::data::volume::claims::VolumeClaim;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
 use skep_model::services::task::TaskState;
 use skep_model::{NodeId, ServiceId, VolumeId};
 
-use super::run::{GivenUp, Run, Scene};
+use super::run::{GivenUp, Run, Scene, details};
 use super::{progress, releases};
 use crate::volumes::policies::{self, stack_of};
 
@@ -69,16 +67,6 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, names: &BTreeSet<Strin
 pub(super) fn add_on_manager(scene: &mut Scene<'_>, run: &mut Run, name: &str, job: Job) {
     let manager = scene.manager().ok_or_else(|| format!("no manager is ready for {}", subject(name)));
     add(scene, run, name, manager.map(|node| Part { node, job, has_begun: false }));
-}
-
-/// The details that every snapshot has.
-pub(super) fn details(scene: &Scene<'_>, name: &str) -> Details {
-    let last_good = scene.histories.get(name).and_then(|history| history.last_good.as_ref());
-    let misdated = last_good.filter(|last| last.moment > scene.plan.now() && scene.view.has_full_backups());
-    let supersedes = Vec::from_iter(misdated.map(|last| last.id.clone()));
-    let Lineage { owner, ancestors } = scene.view.lineage();
-    let began_at = scene.view.has_full_backups().then(|| scene.plan.now());
-    Details { swarm: owner, began_at, ancestors: ancestors.into_keys().collect(), supersedes, ..Details::default() }
 }
 
 pub(super) fn add(scene: &mut Scene<'_>, run: &mut Run, name: &str, part: Result<Part, String>) {

@@ -6,8 +6,7 @@ use std::time::Duration;
 use skep_model::data::backup::{Details, Job, Part, Work};
 use skep_model::data::volume::{SetAsideCopy, SpentCopy};
 
-use super::run::{CANCELLED, Run, Scene};
-use super::save;
+use super::run::{CANCELLED, Run, Scene, details};
 use crate::volumes::policies::stack_of;
 use crate::volumes::record::{Record, is_ready, report};
 
@@ -52,7 +51,7 @@ pub(super) fn begin(scene: &Scene<'_>, run: &mut Run, name: &str) {
         excluded: policy.excluded,
         is_set_aside: true,
         supersedes: Vec::new(),
-        ..save::details(scene, name)
+        ..details(scene, name)
     };
     let job = Job::SaveSetAside { key: spent.key.clone(), moment: volume.status.in_use_until(copy), details };
     run.status.parts.insert(name.to_owned(), Part { node: spent.node.clone(), job, has_begun: false });
