@@ -110,9 +110,9 @@ fn a_volume_in_use_is_copied_at_one_moment_replaced_with_consent_and_never_renam
     assert_eq!(shell.sh("docker service ps -q db").ok(), task);
 
     shell.sh("skep volume copy near rows").fails("add --give-up");
-    shell.says("skep volume import rows new --replace", "set aside on node2 for a day");
+    shell.says("skep volume import rows new --replace", "set aside on node2: `skep volume undo rows`");
     shell.soon("docker exec db.1 ls /data", "a\nnote\nz");
-    shell.soon("skep volume inspect rows | grep -c 'to be removed in'", "2");
+    shell.soon("skep volume inspect rows | grep -c 'node2: set aside'", "2");
     shell.lab.docker(2, "run -d --name plain -v near:/data busybox sleep 1000").ok();
     shell.sh("skep volume import near old --replace").fails("the container plain uses the volume near");
 

@@ -18,7 +18,8 @@ fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty
     lab.docker(2, "volume rm rows").ok();
     swarm.soon("skep volume ls --format '{{.Name}} {{.State}} {{.Copies}}'", "rows removed node2");
     swarm.soon("skep volume ls | grep -o '(older on node2)'", "(older on node2)");
-    swarm.says("skep volume inspect rows", "to be removed");
+    let facts = swarm.sh("skep volume inspect rows").ok();
+    assert!(!facts.contains("to be removed"), "no backup has the data: {facts}");
     swarm.change("docker service scale --detach db=1");
     write("later");
     await_files("later");
@@ -78,7 +79,9 @@ fn after_a_move_undo_names_the_copy_of_an_earlier_mistake() {
     let Some(swarm) = Swarm::start(&[]) else { return };
     swarm.sh("mkdir right wrong; touch right/orders wrong/junk; skep volume import rows right --node node2").ok();
     swarm.sh("skep volume import rows wrong --replace; skep volume move rows node3").ok();
-    swarm.soon("skep volume inspect rows | grep -c 'to be removed in'", "2");
+    swarm.soon("skep volume inspect rows | grep -c 'node2: set aside'", "2");
+    // The other one is the only copy of its data.
+    swarm.soon("skep volume inspect rows | grep -c 'to be removed in'", "1");
     let refusal = swarm.sh("skep volume undo rows").fails("a move left");
     let (before, _) = refusal.split_once("` goes further back").expect("the earlier copy");
     let (_, command) = before.rsplit_once('`').expect("its command");
