@@ -163,25 +163,33 @@ fn a_repository_that_is_made_during_a_change_gets_the_new_key() {
 }
 
 #[test]
-fn a_damaged_repository_keeps_nobody_from_the_others_and_stays_until_it_is_given_up() {
-    for lost in ["config", "keys"] {
-        let mut fixture = Fixture::new();
-        let earlier = fixture.back_up_file("monday");
-        fixture.change_key();
-        fixture.back_up_file("friday");
-        fs::rename(fixture.in_target(NAME).join(lost), fixture.path("lost")).unwrap();
+fn a_repository_without_its_config_keeps_nobody_from_the_others_and_stays_until_it_is_given_up() {
+    outlive_damage("config");
+}
 
-        assert!(fixture.change_key().concat().contains("shop_db is damaged"));
-        let newest = fixture.back_up_file("saturday");
-        fixture.verify(&newest, None).unwrap();
-        assert_fails(fixture.verify(&earlier, None), ErrorKind::Damaged, lost);
-        assert_fails(fixture.keep_last(), ErrorKind::Damaged, "--give-up shop_db");
-        let listing = fixture.catalog(&[NAME]).remove(0).1.unwrap();
-        assert_eq!((listing.snapshots, listing.damaged), (vec![newest.clone()], vec![earlier.id]));
+#[test]
+fn a_repository_without_its_keys_keeps_nobody_from_the_others_and_stays_until_it_is_given_up() {
+    outlive_damage("keys");
+}
 
-        fixture.forget(Retention::USUAL, Vec::new(), true).unwrap();
-        assert_eq!(fixture.snapshots(), [newest]);
-    }
+/// Each case needs a process: the threads of `rustic_core`'s pool keep the mounts of the first fixture.
+fn outlive_damage(lost: &str) {
+    let mut fixture = Fixture::new();
+    let earlier = fixture.back_up_file("monday");
+    fixture.change_key();
+    fixture.back_up_file("friday");
+    fs::rename(fixture.in_target(NAME).join(lost), fixture.path("lost")).unwrap();
+
+    assert!(fixture.change_key().concat().contains("shop_db is damaged"));
+    let newest = fixture.back_up_file("saturday");
+    fixture.verify(&newest, None).unwrap();
+    assert_fails(fixture.verify(&earlier, None), ErrorKind::Damaged, lost);
+    assert_fails(fixture.keep_last(), ErrorKind::Damaged, "--give-up shop_db");
+    let listing = fixture.catalog(&[NAME]).remove(0).1.unwrap();
+    assert_eq!((listing.snapshots, listing.damaged), (vec![newest.clone()], vec![earlier.id]));
+
+    fixture.forget(Retention::USUAL, Vec::new(), true).unwrap();
+    assert_eq!(fixture.snapshots(), [newest]);
 }
 
 #[test]
