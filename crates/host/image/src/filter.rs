@@ -1,5 +1,4 @@
-//! Parses and applies the filters of Docker's API, such as `{"label": ["a=b"]}`. It also matches shell patterns such as
-//! `app*` in a filter's values.
+//! Parses and applies the filters of Docker's API, such as `{"label": ["a=b"]}`.
 
 use skep_model::{Labels, Timestamp};
 
@@ -60,73 +59,9 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Same as Go's `path.Match`: `*` and `?` do not match a slash; `[a-z]` and `[^a-z]` are classes; `\` escapes.
-pub(crate) fn glob(pattern: &str, text: &str) -> bool {
-    fn go(pattern: &[char], text: &[char]) -> bool {
-        match (pattern.first(), text.first()) {
-            (None, None) => true,
-            (Some('*'), _) => {
-                let mut at = 0;
-                loop {
-                    if go(&pattern[1..], &text[at..]) {
-                        return true;
-                    }
-                    if text.get(at).is_none_or(|&c| c == '/') {
-                        return false;
-                    }
-                    at += 1;
-                }
-            }
-            (Some('?'), Some(&c)) => c != '/' && go(&pattern[1..], &text[1..]),
-            (Some('['), Some(&c)) => match class(&pattern[1..], c) {
-                Some((true, rest)) => go(rest, &text[1..]),
-                _ => false,
-            },
-            (Some('\\'), Some(c)) => pattern.get(1) == Some(c) && go(&pattern[2..], &text[1..]),
-            (Some(p), Some(c)) => p == c && go(&pattern[1..], &text[1..]),
-            _ => false,
-        }
-    }
-    fn class(mut pattern: &[char], c: char) -> Option<(bool, &[char])> {
-        let negated = pattern.first() == Some(&'^');
-        pattern = if negated { &pattern[1..] } else { pattern };
-        let mut found = false;
-        loop {
-            let (&low, rest) = pattern.split_first()?;
-            if low == ']' {
-                return Some((found != negated, rest));
-            }
-            let (high, rest) = match rest {
-                ['-', high, rest @ ..] if *high != ']' => (*high, rest),
-                rest => (low, rest),
-            };
-            found |= (low..=high).contains(&c);
-            pattern = rest;
-        }
-    }
-    let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
-    go(&pattern, &text)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn patterns_match_as_in_go() {
-        for (pattern, text, expected) in [
-            ("nginx*", "nginx:latest", true),
-            ("*", "a/b", false),
-            ("*/b", "a/b", true),
-            ("b?sybox", "busybox", true),
-            ("[a-c]x", "bx", true),
-            ("[^a-c]x", "bx", false),
-            ("nginx", "nginx:latest", false),
-            ("", "", true),
-        ] {
-            assert_eq!(glob(pattern, text), expected, "{pattern} {text}");
-        }
-    }
 
     #[test]
     fn until_accepts_times_and_durations() {

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::filter::{Filter, glob};
+use super::filter::Filter;
 use super::id::ImageId;
 use super::state::{Image, State};
 use super::types::{Filters, HistoryItem, ImageDetails, ImageSummary, ImageUsage};
 use super::{ImageError, ImageStore, Result};
+use skep_build::pattern::Glob;
 use skep_model::Timestamp;
 use skep_model::containers::reference::Reference;
 use skep_os::clock::now;
@@ -27,33 +28,37 @@ impl ImageStore {
         let since = created("since")?.into_iter().max();
         let until = filter.earliest_until(now()).map_err(ImageError::Invalid)?;
 
-        let state = self.state();
-        let mut images = Vec::new();
-        for image in state.images() {
-            let at = image.file.created_at();
-            let mut summary = summary(&state, image);
-            let matches = before.is_none_or(|t| at < t)
+        let patterns = Vec::from_iter(filter.values("reference").iter().map(|pattern| Glob::for_name(pattern)));
+
+        // The caller's patterns and labels are compared once the lock is free.
+        let candidates = {
+            let state = self.state();
+            let is_wanted = |image: &&Image| {
+                let at = image.file.created_at();
+                before.is_none_or(|t| at < t)
                 && since.is_none_or(|t| at > t)
                 && until.is_none_or(|t| at < t)
-                && filter.labels_match(&summary.labels)
                 && match dangling {
                     Some(true) => state.is_dangling(&image.id),
                     Some(false) => state.names_of(&image.id).next().is_some(),
                     None => all || !state.is_intermediate(&image.id),
-                };
-            if !matches {
-                continue;
-            }
-            let patterns = filter.values("reference");
+                }
+            };
+            let with_names = |image: &Image| (summary(&state, image), Vec::from_iter(state.names_of(&image.id).cloned()));
+            Vec::from_iter(state.images().filter(is_wanted).map(with_names))
+        };
+        let mut images = Vec::new();
+        for (mut summary, mut names) in candidates {
             if !patterns.is_empty() {
-                let names: Vec<&Reference> =
-                    state.names_of(&image.id).filter(|name| matches_any(patterns, name)).collect();
+                names.retain(|name| matches_any(&patterns, name));
                 if names.is_empty() {
                     continue;
                 }
-                (summary.repo_tags, summary.repo_digests) = shown(names.into_iter());
+                (summary.repo_tags, summary.repo_digests) = shown(names.iter());
             }
-            images.push(summary);
+            if filter.labels_match(&summary.labels) {
+                images.push(summary);
+            }
         }
         images.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.id.cmp(&b.id)));
         Ok(images)
@@ -160,7 +165,7 @@ fn shown<'a>(names: impl Iterator<Item = &'a Reference>) -> (Vec<String>, Vec<St
 }
 
 /// A pattern may match the short or the full name, with or without its tag.
-fn matches_any(patterns: &[String], name: &Reference) -> bool {
+fn matches_any(patterns: &[Glob], name: &Reference) -> bool {
     let forms = [name.familiar(), name.familiar_name(), name.to_string(), name.name()];
-    patterns.iter().any(|pattern| forms.iter().any(|form| glob(pattern, form)))
+    patterns.iter().any(|pattern| forms.iter().any(|form| pattern.matches(form)))
 }

@@ -24,7 +24,7 @@ impl Token {
 
 /// A pattern with wildcards. Matching never backtracks, so no pattern takes exponential time.
 #[derive(Clone, Debug)]
-pub(crate) struct Glob(Vec<Token>);
+pub struct Glob(Vec<Token>);
 
 pub(crate) fn has_wildcards(text: &str) -> bool {
     text.contains(['*', '?', '['])
@@ -33,10 +33,23 @@ pub(crate) fn has_wildcards(text: &str) -> bool {
 impl Glob {
     /// Parses the syntax of Go's `filepath.Match`, and `**`.
     pub(crate) fn for_path(pattern: &str) -> Self {
+        Self::parse(pattern, true)
+    }
+
+    /// Parses the syntax of Go's `path.Match`, in which no wildcard matches a slash.
+    pub fn for_name(pattern: &str) -> Self {
+        Self::parse(pattern, false)
+    }
+
+    fn parse(pattern: &str, has_double_star: bool) -> Self {
         let mut tokens = Vec::new();
         let mut chars = pattern.chars().peekable();
         while let Some(c) = chars.next() {
             tokens.push(match c {
+                '*' if !has_double_star => {
+                    while chars.next_if_eq(&'*').is_some() {}
+                    Token::Name
+                }
                 '*' if chars.next_if_eq(&'*').is_none() => Token::Name,
                 '*' if chars.next_if_eq(&'/').is_some() => Token::Directories,
                 '*' => Token::Anything,
@@ -76,6 +89,10 @@ impl Glob {
     pub(crate) fn reversed(mut self) -> Self {
         self.0.reverse();
         self
+    }
+
+    pub fn matches(&self, text: &str) -> bool {
+        self.prefixes(text).last() == Some(&text.len())
     }
 
     /// Returns the lengths of all prefixes of `text` that match, in ascending order.
@@ -161,6 +178,33 @@ impl Excludes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_match_as_in_go() {
+        for (pattern, text, expected) in [
+            ("nginx*", "nginx:latest", true),
+            ("*", "a/b", false),
+            ("**", "a/b", false),
+            ("*/b", "a/b", true),
+            ("b?sybox", "busybox", true),
+            ("[a-c]x", "bx", true),
+            ("[^a-c]x", "bx", false),
+            ("nginx", "nginx:latest", false),
+            ("", "", true),
+        ] {
+            assert_eq!(Glob::for_name(pattern).matches(text), expected, "{pattern} {text}");
+        }
+    }
+
+    /// A matcher that backtracks would not end.
+    #[test]
+    fn a_pattern_with_many_stars_is_decided() {
+        let name = "a".repeat(255);
+        for stars in ["*".repeat(30_000), "*a".repeat(100)] {
+            assert!(Glob::for_name(&stars).matches(&name));
+            assert!(!Glob::for_name(&format!("{stars}z")).matches(&name));
+        }
+    }
 
     #[test]
     fn only_a_later_exception_for_its_paths_reaches_into_an_excluded_folder() {

@@ -302,7 +302,7 @@ impl<'a> Selection<'a> {
             .get("exited")
             .map(|code| code.parse().map_err(|_| ApiError::invalid(format!("invalid filter 'exited={code}'"))))
             .collect::<Result<_>>()?;
-        let names = Patterns::of(filters, "name");
+        let names = Patterns::of(filters, "name")?;
         Ok(Self { filters, names, before: created("before")?, since: created("since")?, ancestors, networks, exited })
     }
 

@@ -198,7 +198,7 @@ fn add_task(
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<NetworkResource>>> {
     let filters = query.filters()?;
     filters.validate(&FILTERS)?;
-    let names = Patterns::of(&filters, "name");
+    let names = Patterns::of(&filters, "name")?;
     let mut all: Vec<NetworkResource> = Vec::new();
     for network in state.node().net().networks() {
         let resource = local_resource(&state, &network);

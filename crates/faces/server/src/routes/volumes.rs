@@ -32,7 +32,7 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Li
     let mut of_engine = engine_filters(&filters);
     of_engine.extend(filters.flag("dangling")?.map(|is_wanted| ("dangling".to_owned(), vec![is_wanted.to_string()])));
     of_engine.remove("name");
-    let names = Patterns::of(&filters, "name");
+    let names = Patterns::of(&filters, "name")?;
     let warnings = Some(state.volumes().discover().await).filter(|warnings| !warnings.is_empty());
     let volumes = state.volumes().list(&of_engine)?;
     let volumes = volumes.iter().filter(|volume| names.admit(&volume.name)).map(convert::volume::volume).collect();
