@@ -51,6 +51,8 @@ impl Claims {
         let mut claims = Self::default();
         claims.names.extend(routers.keys().map(|name| ("router", name.clone())));
         claims.names.extend(written.named("http.services").into_keys().map(|name| ("Traefik service", name)));
+        claims.names.extend(written.named("tcp.routers").into_keys().map(|name| ("TCP router", name)));
+        claims.names.extend(written.named("tcp.services").into_keys().map(|name| ("TCP service", name)));
         for router in routers.into_values().chain(translated.named("http.routers").into_values()) {
             claims.add(router, settings);
         }

@@ -15,6 +15,7 @@ pub mod config;
 pub mod containers;
 pub mod header;
 pub mod middleware;
+pub mod middleware_names;
 pub mod path;
 pub mod pod_calls;
 pub mod previews;

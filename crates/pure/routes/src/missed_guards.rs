@@ -4,7 +4,7 @@
 //! The guards are found in the labels and not in the compiled configuration, because a middleware may be deployed later
 //! than the service that names it. The compiled configuration is used to find which router gets a request.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use skep_model::routing::proxy::{HTTP_LABEL, RoutedService};
 use skep_model::services::service::ServiceSpec;
@@ -13,15 +13,13 @@ use skep_model::{Labels, NetworkId};
 use crate::claims::Claims;
 use crate::config::{Config, Router, Traffic};
 use crate::guards::guards_of;
+use crate::middleware_names::{DEFINITIONS, GUARD_TYPES, MiddlewareNames, SeenByStack, is_list_of_middlewares};
 use crate::options::Options;
 use crate::rule::{Rule, Scope, Subject};
 use crate::settings::Settings;
 use crate::{Files, selection};
 
-const GUARD_TYPES: [&str; 5] = ["basicauth", "digestauth", "forwardauth", "ipallowlist", "ipwhitelist"];
-const REDIRECT_TYPES: [&str; 2] = ["redirectscheme", "redirectregex"];
 const OWN_MIDDLEWARES: &str = "skep.http.middlewares";
-const DEFINITIONS: &str = "traefik.http.middlewares";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissedGuard {
@@ -33,21 +31,12 @@ pub struct MissedGuard {
     pub is_certain: bool,
 }
 
-#[derive(Default)]
-struct Definition {
-    types: BTreeSet<String>,
-    /// The middlewares of a chain.
-    members: Vec<String>,
-}
-
-/// The middlewares of a swarm.
+/// The middlewares of a swarm, and its settings.
 pub struct Middlewares {
     /// The proxy's settings without the middlewares of entry points.
     bare_settings: Labels,
     settings: Settings,
-    definitions: BTreeMap<String, Definition>,
-    /// The names that some router, chain or entry point has.
-    used: BTreeSet<String>,
+    names: MiddlewareNames,
 }
 
 /// A router in a service's labels.
@@ -61,18 +50,10 @@ struct WrittenRouter {
 struct Site<'a> {
     spec: &'a ServiceSpec,
     swarm: &'a Middlewares,
+    names: SeenByStack<'a>,
     /// Compiled without the middlewares that labels name.
     config: Config,
     written: Vec<WrittenRouter>,
-}
-
-/// A middleware's name without its provider. Settings have hyphens for dots.
-fn plain_name(reference: &str) -> String {
-    reference.split('@').next().unwrap_or_default().trim().to_lowercase().replace('.', "-")
-}
-
-fn is_list_of_middlewares(key: &str) -> bool {
-    key.to_lowercase().ends_with(".middlewares")
 }
 
 /// Whether the label is about middlewares, in Traefik's present labels or in those of its version 1.
@@ -94,65 +75,12 @@ impl Middlewares {
     pub fn new<'a>(settings: &Labels, specs: impl IntoIterator<Item = &'a ServiceSpec>) -> Self {
         let mut bare_settings = settings.clone();
         bare_settings.retain(|key, _| !(key.starts_with("entrypoints.") && is_list_of_middlewares(key)));
-        let mut swarm = Self {
-            bare_settings,
-            settings: Settings::parse(settings, &Files::new()),
-            definitions: BTreeMap::new(),
-            used: BTreeSet::new(),
-        };
-        swarm.add(settings, "http.middlewares");
-        for spec in specs.into_iter().filter(|spec| may_have_guards(spec)) {
-            swarm.add(&spec.labels, DEFINITIONS);
-        }
-        swarm
+        let names = MiddlewareNames::new(settings, specs.into_iter().filter(|spec| may_have_guards(spec)));
+        Self { bare_settings, settings: Settings::parse(settings, &Files::new()), names }
     }
 
-    fn add(&mut self, labels: &Labels, section: &str) {
-        for (name, mut options) in Options::new(labels).named(section) {
-            let definition = self.definitions.entry(plain_name(&name)).or_default();
-            definition.types.extend(options.clone().split().into_keys());
-            definition.members.extend(options.words("chain.middlewares"));
-        }
-        let lists = labels.iter().filter(|(key, _)| is_list_of_middlewares(key));
-        self.used.extend(lists.flat_map(|(_, list)| list.split(',')).map(plain_name));
-    }
-
-    /// Returns the name of a middleware, and those of the members of a chain.
-    fn names(&self, reference: &str) -> BTreeSet<String> {
-        let (mut pending, mut names) = (vec![plain_name(reference)], BTreeSet::new());
-        while let Some(name) = pending.pop() {
-            let members = self.definitions.get(&name).into_iter().flat_map(|definition| &definition.members);
-            if names.insert(name) {
-                pending.extend(members.map(|member| plain_name(member)));
-            }
-        }
-        names
-    }
-
-    /// Returns the types of those middlewares. An unknown name has `None`.
-    fn types(&self, reference: &str) -> Vec<Option<&str>> {
-        let of_name = |name: String| match self.definitions.get(&name) {
-            Some(definition) => Vec::from_iter(definition.types.iter().map(|own| Some(own.as_str()))),
-            None => vec![None],
-        };
-        self.names(reference).into_iter().flat_map(of_name).collect()
-    }
-
-    /// Whether a request that passes the middlewares `passed` has missed a known guard among `wanted`.
-    fn misses(&self, passed: &[String], wanted: &[&str]) -> bool {
-        let passed = BTreeSet::from_iter(passed.iter().flat_map(|reference| self.names(reference)));
-        let missed = wanted.iter().flat_map(|reference| self.names(reference)).filter(|name| !passed.contains(name));
-        let mut types = missed.filter_map(|name| self.definitions.get(&name)).flat_map(|definition| &definition.types);
-        types.any(|own| GUARD_TYPES.contains(&own.as_str()))
-    }
-
-    /// A middleware that is not deployed yet may be a guard.
-    fn is_guard(&self, reference: &str) -> bool {
-        self.types(reference).iter().any(|own| own.is_none_or(|own| GUARD_TYPES.contains(&own)))
-    }
-
-    fn is_redirect(&self, reference: &str) -> bool {
-        self.types(reference).iter().flatten().any(|own| REDIRECT_TYPES.contains(own))
+    pub fn names(&self) -> &MiddlewareNames {
+        &self.names
     }
 
     /// Returns the first guard of the service that leaves a page open.
@@ -184,7 +112,7 @@ impl<'a> Site<'a> {
             rule: options.text("rule"),
             middlewares: options.words("middlewares"),
         });
-        Self { spec, swarm, config, written: written.collect() }
+        Self { spec, swarm, names: swarm.names.seen_by(spec), config, written: written.collect() }
     }
 
     fn written_as(&self, router: &Router) -> Option<&WrittenRouter> {
@@ -202,7 +130,7 @@ impl<'a> Site<'a> {
     fn has_guard(&self, router: &Router) -> bool {
         guards_of(router).next().is_some()
             || router.rule_text.contains("ClientIP")
-            || self.middlewares_of(router).iter().any(|name| self.swarm.is_guard(name))
+            || self.middlewares_of(router).iter().any(|name| self.names.is_guard(name))
     }
 
     fn middlewares_of(&self, router: &Router) -> Vec<String> {
@@ -216,10 +144,10 @@ impl<'a> Site<'a> {
     fn is_open(&self, router: &Router, host: &str, path: &str, guards: &[&str]) -> bool {
         let middlewares = self.middlewares_of(router);
         let leads_to_https =
-            router.traffic == Traffic::Http && middlewares.iter().any(|name| self.swarm.is_redirect(name));
+            router.traffic == Traffic::Http && middlewares.iter().any(|name| self.names.is_redirect(name));
         router.owner == self.spec.name
             && !self.config.is_dead_end(router)
-            && (!self.has_guard(router) || self.swarm.misses(&middlewares, guards))
+            && (!self.has_guard(router) || self.names.misses(&middlewares, guards))
             && !leads_to_https
             && !router.redirects(host, path)
     }
@@ -259,7 +187,7 @@ impl<'a> Site<'a> {
     fn guarded_routers(&self) -> impl Iterator<Item = (&WrittenRouter, Vec<&str>)> {
         self.written.iter().filter_map(|router| {
             let names = router.middlewares.iter().map(String::as_str);
-            let guards = Vec::from_iter(names.filter(|name| self.swarm.is_guard(name)));
+            let guards = Vec::from_iter(names.filter(|name| self.names.is_guard(name)));
             (!guards.is_empty()).then_some((router, guards))
         })
     }
@@ -359,7 +287,7 @@ impl<'a> Site<'a> {
     /// A guard that is defined, and that nothing in the swarm uses.
     fn unused_definition(&self) -> Option<MissedGuard> {
         let mut defined = Options::new(&self.spec.labels).named(DEFINITIONS).into_keys();
-        let name = defined.find(|name| !self.swarm.used.contains(&plain_name(name)) && self.swarm.is_guard(name))?;
+        let name = defined.find(|name| !self.names.is_used(name) && self.names.is_guard(name))?;
         if self.is_authentication_server() {
             return None;
         }
@@ -395,7 +323,7 @@ impl<'a> Site<'a> {
             let names_guard = is_list_of_middlewares(key)
                 && value
                     .split(',')
-                    .any(|name| self.swarm.definitions.contains_key(&plain_name(name)) && self.swarm.is_guard(name));
+                    .any(|name| self.names.is_defined(name) && self.names.is_guard(name));
             may_be_guard(key) && !self.spec.labels.contains_key(*key) && (has_guard_type || names_guard)
         };
         let (page, _) = self.open_page(&[])?;

@@ -247,6 +247,7 @@ fn read(call: &Call<'_>, scope: Scope<'_>) -> Result<Expression<Matcher>> {
         }),
         ("path", ..) => any(&|text| path(text, "$", Pattern::Exact)),
         ("pathprefix", ..) => any(&|text| path(text, "", Pattern::Prefix)),
+        ("pathwithin", ..) => any(&|text| path(text, "(/|$)", Pattern::Segments)),
         ("pathregexp", ..) => any(&|text| value(text).map(Matcher::Path)),
         ("method", ..) => any(&|text| Ok(Matcher::Method(text.to_uppercase()))),
         ("clientip", ..) => any(&|text| network(text).map(Matcher::Client)),

@@ -39,3 +39,35 @@ fn a_service_that_runs_with_a_missed_guard_can_still_be_scaled() {
         scaled.reply.warnings
     );
 }
+
+/// A site of the stack, with a definition of the middleware `login` for this user, or without one.
+fn guarded_site(stack: &str, user: Option<&str>) -> ServiceSpec {
+    web(stack, |spec| {
+        label(spec, &[("skep.http", &format!("{stack}.test")), ("skep.http.middlewares", "login")]);
+        if let Some(user) = user {
+            label(spec, &[(MISSED[1].0, &MISSED[1].1.replace("staff", user))]);
+        }
+    })
+}
+
+#[test]
+fn a_stack_may_define_any_middleware_but_one_that_a_third_borrows() {
+    let mut swarm = Swarm::new();
+    swarm.deploy(ADMIN, guarded_site("one", Some("ada"))).unwrap();
+    swarm.deploy(ADMIN, guarded_site("borrower", None)).unwrap();
+    let text = refusal(swarm.deploy(ADMIN, guarded_site("two", Some("bob"))));
+    assert!(text.contains("the stack borrower uses that of the stack one"), "{text}");
+    swarm.update(ADMIN, "one_web", |spec| spec.labels = guarded_site("one", Some("eve")).labels).unwrap();
+    swarm.deploy(ADMIN, guarded_site("same", Some("eve"))).unwrap();
+
+    swarm.update(ADMIN, "borrower_web", |spec| spec.labels = guarded_site("borrower", Some("joe")).labels).unwrap();
+    swarm.deploy(ADMIN, guarded_site("two", Some("bob"))).unwrap();
+}
+
+#[test]
+fn a_password_is_not_in_use_because_its_namesake_in_another_stack_is() {
+    let mut swarm = Swarm::new();
+    swarm.deploy(ADMIN, guarded_site("one", Some("ada"))).unwrap();
+    let text = refusal(swarm.deploy(ADMIN, web("two", |spec| label(spec, &MISSED[..2]))));
+    assert!(text.contains("no route uses the middleware login"), "{text}");
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
-use skep_model::kubernetes::route_set::{Entrance, EntranceProtocol, HostMatch, HostRoute, RouteSet};
+use skep_model::kubernetes::route_set::{FOR_ISSUER, Entrance, EntranceProtocol, HostMatch, HostRoute, RouteSet};
 use skep_store::View;
 
 use super::admission::{self, Budget};
@@ -162,6 +162,6 @@ fn add_certificates(objects: &dyn Objects, gateway: &Value, (listener, hosts): &
     }
     if let Some(issuer) = cert_manager::resolver(objects, gateway).filter(|_| listener["protocol"] == "HTTPS") {
         let named = hosts.iter().filter(|host| **host != HostMatch::Any);
-        set.orders.extend(named.map(|host| (host.to_string(), issuer.to_owned())));
+        set.orders.extend(named.map(|host| (host.to_string(), format!("{FOR_ISSUER}{issuer}"))));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
-use skep_model::kubernetes::route_set::{
+use skep_model::kubernetes::route_set::{FOR_ISSUER, 
     Entrance, EntranceProtocol, HostMatch, HostRoute, PathMatch, RouteBackend, RouteFilter, RouteSet, RouteShare,
     UrlEdit,
 };
@@ -149,7 +149,7 @@ fn compile(
     let mut set = RouteSet::default();
     let secured = add_certificates(spec, ingress, &hosts, &mut set)?;
     if let Some(resolver) = resolver {
-        set.orders.extend(secured.iter().map(|host| (host.clone(), resolver.to_owned())));
+        set.orders.extend(secured.iter().map(|host| (host.clone(), format!("{FOR_ISSUER}{resolver}"))));
     }
     if let Some(resolver) = &annotated.resolver {
         let names = if annotated.domains.is_empty() { &hosts } else { &annotated.domains };

@@ -14,6 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Labels, Timestamp};
 
+/// Beginning of a resolver in [`RouteSet::orders`] that stands in for a missing issuer of cert-manager. No other
+/// resolver takes its place, because a public one would publish names that may be private.
+pub const FOR_ISSUER: &str = "issuer/";
+
 /// The resource is named like its document, as in `ingresses/shop/web`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

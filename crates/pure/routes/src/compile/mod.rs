@@ -4,11 +4,14 @@
 mod east_west;
 mod filters;
 mod middlewares;
+mod names;
 mod route_sets;
 mod routers;
 mod services;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod two_stacks;
 #[cfg(test)]
 mod usual_options;
 
@@ -22,6 +25,7 @@ use skep_model::kubernetes::route_set::{Entrance, EntranceProtocol, HostMatch, H
 use skep_model::routing::proxy::RoutedService;
 use skep_model::{Labels, NetworkId};
 
+use self::names::{Key, Kind};
 use crate::config::{Config, EntryPoint, Problem, ProblemKind};
 use crate::middleware::Middleware;
 use crate::options::Options;
@@ -32,22 +36,6 @@ use crate::{Files, Result, dialect, selection};
 const MAX_DEPTH: usize = 16;
 /// The provider of what the objects of the Kubernetes API define.
 pub const OBJECT_PROVIDER: &str = "kubernetescrd";
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
-    Router,
-    Middleware,
-    Service,
-}
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
-    kind: Kind,
-    /// `http` or `tcp`.
-    protocol: &'static str,
-    /// With its provider: `web@swarm`, or `web@file` from the settings.
-    name: String,
-}
 
 /// The service that has the labels; `None` for the settings.
 type Owner<'a> = Option<&'a RoutedService>;
@@ -225,42 +213,13 @@ impl<'a> Compiler<'a> {
                     // A setting may keep the name that it had as a label, beside a file's definition of that name.
                     let is_qualified = owner.is_none() && name.ends_with("@swarm");
                     let name = if is_qualified { name } else { format!("{name}@{}", provider_of(owner)) };
-                    let key = Key { kind, protocol, name };
+                    let key = Key::new(kind, protocol, name, owner);
                     let same = Rc::make_mut(&mut self.definitions).entry(key).or_insert_with(|| Vec::with_capacity(1));
                     same.push(Definition { owner, options });
                 }
             }
         }
         self.report(owner, labels.finish().err());
-    }
-
-    /// Looks in the provider that the reference means, and then in the other one: what stood in the labels of a deleted
-    /// Traefik service may have moved to the settings.
-    fn find(&self, kind: Kind, protocol: &'static str, reference: &str, from: Owner<'_>) -> Result<Key> {
-        // Names in Traefik's files may have dots, which the keys of settings have as hyphens.
-        let lower = reference.to_lowercase().replace('.', "-");
-        let exact = Key { kind, protocol, name: format!("{}@{}", reference.to_lowercase(), provider_of(from)) };
-        if from.is_some() && self.definitions.contains_key(&exact) {
-            return Ok(exact);
-        }
-        let (name, provider) = lower.split_once('@').unwrap_or((&lower, provider_of(from)));
-        let noun = if kind == Kind::Service { "service" } else { "middleware" };
-        let providers = match provider {
-            OBJECT_PROVIDER => {
-                let key = Key { kind, protocol, name: lower.clone() };
-                let missing = || format!("there is no {noun} {reference}; create its object with kubectl");
-                return if self.definitions.contains_key(&key) { Ok(key) } else { Err(self.missing(missing())) };
-            }
-            "file" => ["file", "swarm", "docker"],
-            "docker" if provider_of(from) == "docker" => ["docker", "swarm", "file"],
-            "swarm" | "docker" => ["swarm", "file", "docker"],
-            _ => return Err(format!("{reference} is not supported")),
-        };
-        let mut keys = providers.iter().map(|provider| Key { kind, protocol, name: format!("{name}@{provider}") });
-        let is_usable = |same: &Vec<Definition<'_>>| is_guest(from) || !same.iter().any(|one| is_guest(one.owner));
-        keys.find(|key| self.definitions.get(key).is_some_and(is_usable)).ok_or_else(|| {
-            self.missing(format!("there is no {noun} {reference}; define it in a label or with `skep settings set proxy.{protocol}.{noun}s.{name}.OPTION=VALUE`"))
-        })
     }
 
     fn nested<T>(&mut self, key: &Key, build: impl FnOnce(&mut Self, Vec<Definition<'a>>) -> Result<T>) -> Result<T> {

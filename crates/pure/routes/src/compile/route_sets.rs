@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::kubernetes::route_set::{
-    BackendProtocol, Entrance, EntranceProtocol, HostMatch, HostRoute, PathMatch, RouteShare, ValueMatch,
+    BackendProtocol, FOR_ISSUER, Entrance, EntranceProtocol, HostMatch, HostRoute, PathMatch, RouteShare, ValueMatch,
 };
+use skep_model::routing::certificate::LOCAL_ISSUER;
 use skep_model::routing::proxy::RoutedService;
 
 use super::routers::router;
@@ -37,13 +38,26 @@ struct Precedence<'a> {
 }
 
 impl<'a> Compiler<'a> {
+    fn order(&mut self, owner: &RoutedService, host: &str, resolver: &str) {
+        let issuer = resolver.strip_prefix(FOR_ISSUER);
+        if let Some(issuer) = issuer
+            && ![DEFAULT, LOCAL_ISSUER].contains(&issuer)
+            && !self.settings.resolvers.contains_key(issuer)
+        {
+            let problem = format!("{host} gets no certificate until the issuer {issuer} exists; create it with kubectl");
+            self.warn(Some(owner), problem);
+            return;
+        }
+        self.config.certificates.entry(host.to_owned()).or_insert_with(|| issuer.unwrap_or(resolver).to_owned());
+    }
+
     pub(super) fn route_sets(&mut self) {
         let mut routers = Vec::new();
         let without_conditions = HostRoute::default();
         for &owner in self.routed {
             let Some(set) = &owner.routes else { continue };
             for (host, resolver) in &set.orders {
-                self.config.certificates.entry(host.clone()).or_insert_with(|| resolver.to_lowercase());
+                self.order(owner, host, &resolver.to_lowercase());
             }
             for (index, route) in set.routes.iter().enumerate() {
                 for (host, mut router) in self.routers_of(owner, &format!("{}/{index}", owner.name), route) {
@@ -157,7 +171,7 @@ impl<'a> Compiler<'a> {
             BackendProtocol::H2c => Scheme::H2c,
             BackendProtocol::AsClient => Scheme::AsClient,
         };
-        let key = Key { kind: Kind::Service, protocol: "http", name: name.to_owned() };
+        let key = Key::new(Kind::Service, "http", name.to_owned(), None);
         let mut cookie = Options::default();
         route.sticky_cookie.iter().for_each(|(option, value)| cookie.set(&format!("sticky.cookie.{option}"), value));
         let balancer = |RouteShare { backend, weight }: &RouteShare| {

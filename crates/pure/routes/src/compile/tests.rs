@@ -16,7 +16,7 @@ use crate::service::ServiceKind;
 use crate::{Files, path};
 
 /// `R.`, `M.` and `S.` stand for the beginnings of Traefik's labels.
-fn labels(text: &str) -> Labels {
+pub(super) fn labels(text: &str) -> Labels {
     let text = text
         .replace("R.", "traefik.http.routers.")
         .replace("M.", "traefik.http.middlewares.")
@@ -40,7 +40,7 @@ fn compile(settings: &str, services: &[&str]) -> Config {
 }
 
 /// Returns the owner, port and path that a request gets to, or a redirect's location, or a status.
-fn follow(config: &Config, url: &str) -> String {
+pub(super) fn follow(config: &Config, url: &str) -> String {
     let url: http::Uri = url.parse().unwrap();
     let (host, is_tls) = (url.host().unwrap(), url.scheme_str() == Some("https"));
     let (mut head, ()) = http::Request::get(url.path()).header("host", host).body(()).unwrap().into_parts();
@@ -73,6 +73,10 @@ fn dialects_route_as_their_proxies_do() {
     for (labels, url, expected) in [
         ("skep.http=a,b/x", "https://b/x/y", "s0:8000/x/y"),
         ("skep.http=a,b/x", "http://b/", "404"),
+        ("skep.http=b/app", "http://b/app", "s0:8000/app"),
+        ("skep.http=b/app", "http://b/apple-touch-icon.png", "404"),
+        ("skep.http=b/app/", "http://b/app/x", "s0:8000/app/x"),
+        ("skep.http=b/", "http://b/x", "s0:8000/x"),
         ("skep.http=https://a", "http://a/x", "https://a/x"),
         ("skep.http=http://a", "https://a/", "404"),
         ("skep.http=*.a skep.http.port=81", "http://x.a/", "s0:81/"),

@@ -65,7 +65,11 @@ fn short_form(service: &RoutedService, options: &mut Options) -> Result<Vec<Site
         }
         let mut site = Site { serves_https: scheme != "http", redirects: scheme == "https", ..common.clone() };
         site.conditions.push(any_of("Host", [host]));
-        site.conditions.extend((!path.is_empty()).then(|| any_of("PathPrefix", [path])));
+        if !path.is_empty() {
+            // Both names are equally long, because the length of a rule is its priority.
+            let function = if path.ends_with('/') { "PathPrefix" } else { "PathWithin" };
+            site.conditions.push(any_of(function, [path]));
+        }
         Ok(site)
     };
     urls.split(',').map(str::trim).map(site).collect()

@@ -2,6 +2,8 @@
 //! authentication) but still let requests reach the service without it.
 //!
 //! A service that already runs with such a gap only gets a warning, so that it can still be scaled and updated.
+//!
+//! It also refuses a middleware that would take the place of one that another stack relies on.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +34,9 @@ pub(crate) fn enforce(view: &View, admitted: Admitted) -> Result<Admitted> {
     let is_whole_stack = admitted.revisions().next().is_some();
     let mut warnings = Vec::new();
     for spec in written {
+        if let Some(text) = after.names().displaced_by(spec, before.names()) {
+            return Err(Denied::BadRequest(text));
+        }
         let Some(missed) = after.missed_guard(spec) else { continue };
         let text = format!("in the service {}, {}. {}", spec.name, missed.says, missed.advice);
         let earlier = view.service_named(&spec.name).and_then(|service| before.missed_guard(&service.spec));

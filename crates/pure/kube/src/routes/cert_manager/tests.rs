@@ -137,7 +137,7 @@ fn an_annotated_ingress_has_a_certificate_once_its_issuer_exists() {
     cluster.apply(&ingress("a", json!({"cert-manager.io/issuer": "main"}), &["a.test Prefix /"])).unwrap();
     let tls = json!({"spec": {"tls": [{"secretName": "web", "hosts": ["a.test"]}]}});
     cluster.patch("ingresses", "default", "a", tls).unwrap();
-    assert_eq!(counts(&cluster), (1, 0));
+    assert_eq!(counts(&cluster), (0, 0), "no public authority learns of the name");
     put(&mut cluster, "Issuer", "selfSigned: {}").unwrap();
     cluster.delete("certificates", "default", "web").unwrap();
     assert_eq!((lead(&mut cluster, None), counts(&cluster)), (1, (0, 1)));
