@@ -57,6 +57,15 @@ impl Admission {
         if is_dry_run { Ok(self.node.dry_run(&self.caller(), &intent).await?) } else { self.write(intent).await }
     }
 
+    /// Refuses an operator who asks for the logs of an object with these labels, unless they name a stack of the role.
+    pub(crate) fn check_logs(&self, labels: &skep_model::Labels) -> Result<()> {
+        if self.caller().role.may_read_logs_of(labels) { Ok(()) } else { Err(self.refusal_of_logs()) }
+    }
+
+    pub(crate) fn refusal_of_logs(&self) -> ApiError {
+        self.refusal("an operator reads only the logs of the role's stacks")
+    }
+
     pub(crate) fn caller(&self) -> skep_access::Caller {
         let Some(caller) = &self.caller else { return skep_access::Caller::OWNER };
         let session = caller.session.as_ref().map(|session| CallerSession {

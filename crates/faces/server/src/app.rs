@@ -14,7 +14,6 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use skep_api::shape::Conversion;
 use skep_api::version::{UNVERSIONED, split_path};
 use skep_model::admin::access::Role;
 use skep_node::audit;
@@ -191,6 +190,8 @@ impl App {
             response = remote::remember_exec(response, self.state.exec_owners(), caller.clone()).await?;
         }
         ticket.release_body();
+        let role = caller.role.clone();
+        let redaction = redaction.map(|redact| move |answer: &mut serde_json::Value| redact(answer, &role));
         let lapse = self.lapse(caller, ticket);
         Ok(converted(response, redaction).await.map(|body| cut_off(body, lapse)))
     }
@@ -266,11 +267,11 @@ fn without_body(response: Response<Body>) -> Response<Body> {
     Response::from_parts(parts, Body::empty())
 }
 
-async fn converted(response: Response<Body>, conversion: Option<Conversion>) -> Response<Body> {
+async fn converted(response: Response<Body>, conversion: Option<impl FnOnce(&mut serde_json::Value)>) -> Response<Body> {
     const MAX_BYTES: usize = 64 << 20;
     let Some(conversion) = conversion.filter(|_| response.status().is_success()) else { return response };
     let body = axum::body::to_bytes(response.into_body(), MAX_BYTES).await;
-    match body.and_then(|body| serde_json::from_slice(&body).map_err(axum::Error::new)).map(serde_json::Value::Object) {
+    match body.and_then(|body| serde_json::from_slice(&body).map_err(axum::Error::new)) {
         Ok(mut value) => {
             conversion(&mut value);
             axum::Json(value).into_response()

@@ -43,6 +43,9 @@ pub(crate) async fn admit(
     let action = format!("{} {}", request.method(), request.uri().path());
     let mut is_for_admission = false;
     let verdict = match (&caller.role, route.need) {
+        (Role::Operator(stacks), Need::Read) if route.is_container_log => {
+            check_container(state, &Operator { stacks, view: &state.node().view()? }, route, &mut request).await
+        }
         (_, Need::Nothing | Need::Read) | (Role::Admin, _) => Ok(()),
         (Role::Operator(_), Need::AnyStack) => {
             is_for_admission = route.names_objects_in_body;

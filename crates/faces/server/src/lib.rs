@@ -44,6 +44,7 @@ mod route;
 mod router;
 mod routes;
 mod serve;
+mod shown;
 mod stack_images;
 mod state;
 mod stream;

@@ -98,6 +98,16 @@ pub fn authorize(view: &View, user: &User, action: &Action) -> Result<(), String
     Err(format!("User {:?} cannot {action}", user.name()))
 }
 
+/// Returns the role that says in which namespaces the user sees the values of variables, in a read that [`authorize`]
+/// has allowed. A binding gives whole objects, because controllers write back what they have read.
+pub fn role_for_values(view: &View, user: &User, action: &Action) -> Role {
+    let bound = || rules_of_subject(view, &user.name(), &user.groups(), None, &action.namespace);
+    match user.role_of_token() {
+        Some(role) if *role != Role::Admin && !bound().iter().any(|rule| action.is_allowed_by(rule)) => role.clone(),
+        _ => Role::Admin,
+    }
+}
+
 /// Decides about a path that names no resource, such as `/metrics`.
 pub fn authorize_url(view: &View, user: &User, verb: &str, path: &str) -> Result<(), String> {
     if rules_of(view, user, "").iter().any(|rule| rules::allows_url(rule, verb, path)) {

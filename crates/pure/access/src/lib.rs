@@ -33,6 +33,7 @@ mod images;
 mod intent;
 mod kinds;
 pub mod kubernetes;
+pub mod logs;
 mod operator;
 mod plain_copies;
 mod ports;

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
-use skep_access::kubernetes::{authorize, authorize_url};
+use skep_access::kubernetes::{authorize, authorize_url, role_for_values};
 use skep_kube::serving::query::Query;
 use skep_kube::serving::shape::Shape;
 use skep_kube::serving::target::{Operation, Target, unknown_path, wrong_method};
@@ -53,7 +53,7 @@ pub(super) async fn answer(
         return Ok(crate::metrics::response(scrapes::of_api(&own)));
     }
     let query = Query(Params::of(request.uri()).0);
-    let Some(target) = Target::parse(&view, request.method().as_str(), &path, &query)? else {
+    let Some(mut target) = Target::parse(&view, request.method().as_str(), &path, &query)? else {
         return if request.method() == Method::GET {
             discover(&face, path, header(request.headers(), "accept").to_owned()).await
         } else {
@@ -64,6 +64,7 @@ pub(super) async fn answer(
         tracing::info!(reason = format!("{reason:.1000}"), "request refused");
         Status::forbidden(target.resource, &target.name, &reason)
     })?;
+    target.reader = role_for_values(&view, &client.user, &target.action());
     let shape = Shape::negotiate(header(request.headers(), "accept"), &query);
     if target.resource.is_review() && matches!(shape, Ok(Shape::Table(_))) {
         return Err(Status::new(406, "NotAcceptable", "a review cannot be shown as a table"));

@@ -16,6 +16,7 @@ use http::Method;
 use percent_encoding::percent_decode_str;
 pub(crate) use skep_access::Need;
 use skep_api::ApiVersion;
+use skep_api::redact::Redaction;
 use skep_api::shape::Conversion;
 
 use self::manual::Manual;
@@ -64,8 +65,10 @@ pub(crate) struct Route {
     pub(crate) only_reads: bool,
     /// The response names a new exec, whose node and owner must be remembered.
     pub(crate) creates_exec: bool,
-    /// Removes from the response what only admins may see.
-    pub(crate) redaction: Option<Conversion>,
+    /// Removes from the response what the caller's role may not see.
+    pub(crate) redaction: Option<Redaction>,
+    /// The response is the log of the container in the path, which an operator gets only for a stack of the role.
+    pub(crate) is_container_log: bool,
     /// Converts the response for the client's API version.
     pub(crate) shape: fn(ApiVersion) -> Option<Conversion>,
     /// `None` for an upload that the handler passes on as it arrives.
@@ -108,6 +111,7 @@ impl Route {
             only_reads: false,
             creates_exec: false,
             redaction: None,
+            is_container_log: false,
             shape: |_| None,
             max_body_bytes: Some(JSON_BYTES),
             #[cfg(test)]
@@ -137,7 +141,11 @@ impl Route {
         Self { creates_exec: true, ..self }
     }
 
-    pub(crate) fn redact(self, redaction: Conversion) -> Self {
+    pub(crate) fn container_log(self) -> Self {
+        Self { is_container_log: true, ..self }
+    }
+
+    pub(crate) fn redact(self, redaction: Redaction) -> Self {
         Self { redaction: Some(redaction), ..self }
     }
 

@@ -16,6 +16,8 @@ use skep_model::labels::{self, Object};
 use skep_model::worker::sandbox::EndpointRequest;
 use skep_os::clock::now;
 
+use skep_model::admin::access::Role;
+
 use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson};
@@ -25,15 +27,15 @@ use crate::state::ServerState;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        get("/containers/json", Need::Read, list).forward(Forward::ToNamedNode),
+        get("/containers/json", Need::Read, list).forward(Forward::ToNamedNode).redact(skep_api::redact::foreign_values),
         post("/containers/create", Need::Admin, create).body(HOST_JSON_BYTES),
         post("/containers/prune", Need::Admin, prune),
         get("/containers/{id}/json", Need::Read, inspect)
             .forward(Forward::ToContainerNotTask)
-            .redact(without_check_outputs)
+            .redact(without_values)
             .shape(skep_api::shape::container),
         get("/containers/{id}/{alias}/json", Need::Read, inspect_link)
-            .redact(without_check_outputs)
+            .redact(without_values)
             .shape(skep_api::shape::container),
         post("/containers/{id}/rename", Need::Admin, rename),
         post("/containers/{id}/update", Need::Admin, update),
@@ -128,7 +130,8 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>, query
 }
 
 /// A health check may print a secret. A task's status has its last output, with the secrets masked.
-fn without_check_outputs(container: &mut serde_json::Value) {
+fn without_values(container: &mut serde_json::Value, _: &Role) {
+    skep_api::redact::values(container);
     let checks = container.pointer_mut("/State/Health/Log").and_then(serde_json::Value::as_array_mut);
     checks.into_iter().flatten().for_each(|check| check["Output"] = "".into());
 }

@@ -16,7 +16,7 @@ use skep_api::version::ApiVersion;
 use skep_engine::{EngineEvent, EventKind};
 use skep_model::admin::access::Role;
 use skep_model::monitoring::timeline::EntryKind;
-use skep_model::{STACK_LABEL, Timestamp};
+use skep_model::Timestamp;
 use skep_node::{EventFeed, EventsFrom, SwarmEvent};
 use skep_os::clock::now;
 use tokio_stream::wrappers::BroadcastStream;
@@ -158,8 +158,7 @@ async fn events(
 
 /// Arguments often hold the values of secrets. As in `docker top`, only those who may open a shell there see them.
 fn hide_arguments(message: &mut Message, role: &Role) {
-    let stack = message.actor.attributes.get(STACK_LABEL);
-    if *role == Role::Admin || stack.is_some_and(|stack| role.may_change(stack)) {
+    if role.is_in_charge_of(&message.actor.attributes) {
         return;
     }
     for text in [&mut message.action, &mut message.status].into_iter().filter(|text| text.starts_with("exec_")) {

@@ -70,8 +70,10 @@ async fn explain(
     let alerts = state.observer().alerts.borrow().clone();
     causes::explain(&view, &service, &alerts, &changes, &mut explanation, now());
     let trouble_began = (!explanation.as_asked).then_some(began);
-    explanation.logged =
-        skep_observer::quote_errors(state.node(), &*remote::calls(&state), &view, &service, trouble_began).await;
+    if admission.caller().role.may_read_logs_of(&service.spec.labels) {
+        explanation.logged =
+            skep_observer::quote_errors(state.node(), &*remote::calls(&state), &view, &service, trouble_began).await;
+    }
     if state.node().managers().leader.is_none() {
         skep_monitor::leaderless::doubt_explanation(&mut explanation);
     }

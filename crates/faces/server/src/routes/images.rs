@@ -9,13 +9,16 @@ use skep_api::image::{PruneReport, Summary};
 use skep_api::{ApiVersion, ConvertError, Filters};
 use skep_engine::container::ListOptions;
 use skep_image::{ContainerUse, Filters as ImageFilters, ImageId, RemoveOptions};
-use skep_model::containers::reference::is_digest;
+use skep_model::admin::access::Role;
+use skep_model::containers::reference::{Reference, is_digest};
 
+use crate::admission::Admission;
 use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, registry_auth};
 use crate::route::{Forward, Need, Route, delete, get, post};
 use crate::stack_images::ImageCaller;
+use crate::shown::Shown;
 use crate::state::ServerState;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -127,8 +130,15 @@ pub(super) fn join_reference(repo: &str, tag: &str) -> Result<String> {
     }
 }
 
+/// A build's arguments stay in its image. An image without a name may be an earlier build of any stack.
+fn is_in_charge(role: &Role, image: &skep_image::ImageSummary) -> bool {
+    let mut names = image.repo_tags.iter().chain(&image.repo_digests).filter_map(|name| name.parse::<Reference>().ok());
+    *role == Role::Admin || names.any(|name| skep_access::stack_of(&name).is_none_or(|stack| role.may_change(stack)))
+}
+
 async fn inspect(
     State(state): State<ServerState>,
+    admission: Admission,
     Extension(version): Extension<ApiVersion>,
     Path(name): Path<String>,
     query: Params,
@@ -137,13 +147,16 @@ async fn inspect(
         return Err(ApiError::invalid("conflicting options: manifests and platform options cannot both be set"));
     }
     check_platform(&state, &name, query.all("platform"))?;
-    Ok(Json(convert::image::inspect(&state.images().inspect(&name)?, version)).into_response())
+    let image = state.images().inspect(&name)?;
+    let is_in_charge = is_in_charge(&admission.caller().role, &image.summary);
+    Ok(Json(Shown::new(convert::image::inspect(&image, version), is_in_charge)).into_response())
 }
 
-async fn history(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
+async fn history(State(state): State<ServerState>, admission: Admission, Path(name): Path<String>, query: Params) -> Result<Response> {
     check_platform(&state, &name, query.all("platform"))?;
     let items = state.images().history(&name)?;
-    Ok(Json(items.iter().map(convert::image::history).collect::<Vec<_>>()).into_response())
+    let is_in_charge = is_in_charge(&admission.caller().role, &state.images().inspect(&name)?.summary);
+    Ok(Json(Shown::new(Vec::from_iter(items.iter().map(convert::image::history)), is_in_charge)).into_response())
 }
 
 /// Only an image's own manifest is stored, without the attestations beside it.

@@ -75,7 +75,7 @@ async fn resize(State(state): State<ServerState>, Path(id): Path<String>, query:
 }
 
 /// Arguments often hold the values of secrets. Only the last column has them, perhaps after the branch of a tree.
-fn without_arguments(top: &mut serde_json::Value) {
+fn without_arguments(top: &mut serde_json::Value, _: &skep_model::admin::access::Role) {
     let lines = top["Processes"].as_array_mut().into_iter().flatten();
     for command in lines.filter_map(|line| line.as_array_mut()?.last_mut()) {
         *command = command.as_str().and_then(|words| words.split_whitespace().find(|word| *word != "\\_")).into();

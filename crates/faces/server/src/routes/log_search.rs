@@ -10,6 +10,7 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use skep_api::time::parse_moment;
 use skep_model::STACK_LABEL;
+use skep_model::admin::access::Role;
 use skep_model::monitoring::overview::LogLine;
 use skep_model::monitoring::timeline::{FoundLines, LogSearch};
 use skep_model::text::plain;
@@ -17,6 +18,7 @@ use skep_node::{LogRequest, LogStream, Node, TaskLog};
 use skep_os::clock::now;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Forward, Need, Route, doc, get, post};
@@ -95,17 +97,28 @@ fn wanted(node: &Node, query: &Params) -> Result<LogSearch> {
     Ok(wanted)
 }
 
-async fn search(State(state): State<ServerState>, query: Params) -> Result<Response> {
-    let mut wanted = wanted(state.node(), &query)?;
+async fn search(State(state): State<ServerState>, admission: Admission, query: Params) -> Result<Response> {
+    let (mut wanted, role) = (wanted(state.node(), &query)?, admission.caller().role);
+    let allowed = |wanted: &LogSearch| {
+        skep_access::logs::searches_of(&state.node().view()?, &role, wanted).ok_or_else(|| admission.refusal_of_logs())
+    };
     let tail: Option<usize> = query.number("tail")?;
     match (query.flag("follow"), wanted.until) {
         (true, Some(_)) => {
             return Err(ApiError::invalid("a log that is followed has no end: leave out follow or until"));
         }
-        (follows, None) if follows || tail.is_some() => return of_present_tasks(&state, &query, wanted.limit).await,
+        (follows, None) if follows || tail.is_some() => {
+            allowed(&wanted)?;
+            return of_present_tasks(&state, &role, &query, wanted.limit).await;
+        }
         _ => wanted.limit = wanted.limit.min(tail.unwrap_or(HIGHEST_LIMIT)),
     }
-    let lines = skep_observer::search_logs(state.node(), &*crate::remote::calls(&state), &wanted).await?;
+    let mut lines = Vec::new();
+    for part in allowed(&wanted)? {
+        lines.extend(skep_observer::search_logs(state.node(), &*crate::remote::calls(&state), &part).await?);
+    }
+    lines.sort_by(|one, other| one.time.cmp(&other.time));
+    lines.drain(..lines.len().saturating_sub(wanted.limit));
     match (lines.is_empty(), query.text("task"), query.text("service")) {
         (false, ..) | (true, "", "") => {}
         (true, "", service) => drop(state.node().service_inspect(service)?),
@@ -114,9 +127,9 @@ async fn search(State(state): State<ServerState>, query: Params) -> Result<Respo
     Ok(streamed("application/x-ndjson", stream::iter(lines).map(|found| line(&found)), state.stop()))
 }
 
-async fn of_present_tasks(state: &ServerState, query: &Params, limit: usize) -> Result<Response> {
+async fn of_present_tasks(state: &ServerState, role: &Role, query: &Params, limit: usize) -> Result<Response> {
     let (node, wanted) = (state.node().clone(), query.text("search").to_lowercase());
-    let merged = stream::select_all(open(&node, query).await?.into_iter().map(ReceiverStream::new));
+    let merged = stream::select_all(open(&node, role, query).await?.into_iter().map(ReceiverStream::new));
     let mut found = merged.filter_map(move |item| {
         ready(match item {
             Ok(log) => matching(&node, &log, &wanted),
@@ -144,7 +157,7 @@ async fn of_present_tasks(state: &ServerState, query: &Params, limit: usize) -> 
     Ok(streamed("application/x-ndjson", lines.map(|it| line(&it)), state.stop()))
 }
 
-async fn open(node: &Node, query: &Params) -> Result<Vec<LogStream>> {
+async fn open(node: &Node, role: &Role, query: &Params) -> Result<Vec<LogStream>> {
     let since = parse_moment(query.text("since"), now())?.unwrap_or_default();
     let request =
         LogRequest { stdout: true, stderr: true, follow: query.flag("follow"), since, tail: query.number("tail")? };
@@ -153,6 +166,7 @@ async fn open(node: &Node, query: &Params) -> Result<Vec<LogStream>> {
             let view = node.view()?;
             let chosen = view
                 .services()
+                .filter(|it| role.may_read_logs_of(&it.spec.labels))
                 .filter(|it| stack.is_empty() || it.spec.labels.get(STACK_LABEL).is_some_and(|own| own == stack));
             chosen.map(|it| it.id.to_string()).collect()
         }

@@ -25,9 +25,9 @@ pub(crate) fn routes() -> Vec<Route> {
         post("/secrets/{id}/update", Need::Secret, |admission, Path(id), query, GoJson(body)| {
             update(BlobKind::Secret, admission, id, query, body)
         }),
-        get("/configs", Need::Read, list_configs),
+        get("/configs", Need::Read, list_configs).redact(skep_api::redact::foreign_values),
         post("/configs/create", Need::Config, |admission, GoJson(body)| create(BlobKind::Config, admission, body)),
-        get("/configs/{id}", Need::Read, inspect_config),
+        get("/configs/{id}", Need::Read, inspect_config).redact(skep_api::redact::foreign_values),
         delete("/configs/{id}", Need::Config, |admission, Path(id)| remove(BlobKind::Config, admission, id)),
         post("/configs/{id}/update", Need::Config, |admission, Path(id), query, GoJson(body)| {
             update(BlobKind::Config, admission, id, query, body)

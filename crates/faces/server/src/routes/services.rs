@@ -10,6 +10,7 @@ use skep_api::ApiVersion;
 use skep_api::image::NewestImage;
 use skep_api::service::{Service, ServiceCreateResponse, ServiceSpec, ServiceStatus, ServiceUpdateResponse, VirtualIp};
 use skep_control::census::Census;
+use skep_model::admin::access::Role;
 use skep_model::containers::reference::Reference;
 use skep_model::containers::secret::SecretBytes;
 use skep_model::networking::network::HOST_NETWORKS;
@@ -24,6 +25,7 @@ use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path, registry_auth_text};
 use crate::route::{Need, Route, delete, doc, get, post};
+use crate::shown::Shown;
 use crate::state::ServerState;
 use crate::stream::array::json_array;
 
@@ -45,8 +47,8 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn list(State(state): State<ServerState>, query: Params) -> Result<Response> {
-    let view = state.node().view()?;
+async fn list(State(state): State<ServerState>, admission: Admission, query: Params) -> Result<Response> {
+    let (view, role) = (state.node().view()?, admission.caller().role);
     let filters = query.filters()?;
     filters.validate(&["id", "label", "mode", "name", "runtime"])?;
     let counted = query.flag("status");
@@ -61,8 +63,12 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Respons
     Ok(json_array(services.into_iter().map(move |service| {
         let mut out = to_docker(&view, &service);
         out.service_status = counted.then(|| status(&view, &service));
-        out
+        shown(out, &service.spec, &role)
     })))
+}
+
+fn shown(service: Service, spec: &model::ServiceSpec, role: &Role) -> Shown<Service> {
+    Shown::new(service, role.is_in_charge_of(&spec.labels)).without_secrets_of(Some(spec), "/PreviousSpec/TaskTemplate")
 }
 
 /// Converts a service as Docker shows it: the ingress VIP comes first, and a node-local network has a VIP without an
@@ -172,10 +178,11 @@ async fn update(
 
 async fn inspect(
     State(state): State<ServerState>,
+    admission: Admission,
     Path(id): Path<String>,
     query: Params,
     headers: HeaderMap,
-) -> Result<Json<Service>> {
+) -> Result<Json<Shown<Service>>> {
     let view = state.node().view()?;
     let mut stored = state.node().service_inspect(&id)?;
     // After a write the docker CLI waits for the tasks of the mode that it reads here. Its `inspect` asks for defaults.
@@ -184,7 +191,8 @@ async fn inspect(
         stored.spec.mode = view.awaited_mode(&stored);
     }
     let service = to_docker(&view, &stored);
-    Ok(Json(if query.flag("insertDefaults") { service.with_defaults() } else { service }))
+    let service = if query.flag("insertDefaults") { service.with_defaults() } else { service };
+    Ok(Json(shown(service, &stored.spec, &admission.caller().role)))
 }
 
 /// Returns a spec as it would be stored, so that an editor can show mistyped keys before it deploys.
@@ -204,10 +212,12 @@ async fn remove(admission: Admission, Path(reference): Path<String>) -> Result<S
 
 async fn logs(
     State(state): State<ServerState>,
+    admission: Admission,
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     query: Params,
 ) -> Result<Response> {
     let service = state.node().service_inspect(&id)?;
+    admission.check_logs(&service.spec.labels)?;
     task_logs_response(&state, version, &query, service.spec.task.container.tty, LogsOf::Service(service.id)).await
 }

@@ -23,7 +23,7 @@ use crate::stream::stdcopy::{self, Framing};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        get("/containers/{id}/logs", Need::Read, logs).forward(Forward::ToContainer),
+        get("/containers/{id}/logs", Need::Read, logs).forward(Forward::ToContainer).container_log(),
         post("/containers/{id}/attach", Need::Container, attach).forward(Forward::ToContainer),
         get("/containers/{id}/stats", Need::Read, stats).forward(Forward::ToContainer),
     ]

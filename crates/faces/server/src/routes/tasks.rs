@@ -11,6 +11,7 @@ use skep_api::task::{Task, desired_state};
 use skep_api::time::parse_moment;
 use skep_api::{ApiVersion, Filters};
 use skep_engine::container::StdStream;
+use skep_model::admin::access::Role;
 use skep_model::error::RpcCode;
 use skep_model::services::task::TaskState;
 use skep_model::{ServiceId, TaskId};
@@ -20,9 +21,11 @@ use skep_os::clock::now;
 use skep_store::View;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path};
 use crate::route::{Need, Route, get};
+use crate::shown::Shown;
 use crate::state::ServerState;
 use crate::stream::array::json_array;
 use crate::stream::lines::streamed;
@@ -80,8 +83,8 @@ impl<'a> Selection<'a> {
     }
 }
 
-async fn list(State(state): State<ServerState>, query: Params) -> Result<Response> {
-    let view = state.node().view()?;
+async fn list(State(state): State<ServerState>, admission: Admission, query: Params) -> Result<Response> {
+    let (view, role) = (state.node().view()?, admission.caller().role);
     let mut filters = query.filters()?;
     filters.validate(&["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"])?;
     filters.fold_words("desired-state", |word| desired_state(word).is_some())?;
@@ -93,27 +96,31 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Respons
     };
     let tasks = Vec::from_iter(candidates.into_iter().filter(|task| selection.has(&view, task)).cloned());
     // Tasks share their service's spec in the store, but each has a copy in the response.
-    Ok(json_array(tasks.into_iter().map(move |task| to_docker(&view, &task))))
+    Ok(json_array(tasks.into_iter().map(move |task| to_docker(&view, &task, &role))))
 }
 
-async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<Task>> {
+async fn inspect(State(state): State<ServerState>, admission: Admission, Path(id): Path<String>) -> Result<Json<Shown<Task>>> {
     let task = state.node().task_inspect(&id)?;
     let view = state.node().view()?;
-    Ok(Json(to_docker(&view, &task)))
+    Ok(Json(to_docker(&view, &task, &admission.caller().role)))
 }
 
-fn to_docker(view: &View, task: &skep_model::services::task::Task) -> Task {
+fn to_docker(view: &View, task: &skep_model::services::task::Task, role: &Role) -> Shown<Task> {
     let network = |id: &skep_model::NetworkId| view.network(id).map(AsRef::as_ref);
-    Task { status: shown_status(view, task).as_ref().into(), ..Task::from_model(task, network) }
+    let whole = Task { status: shown_status(view, task).as_ref().into(), ..Task::from_model(task, network) };
+    let present = view.service(&task.service_id).map(|service| &service.spec);
+    Shown::new(whole, role.is_in_charge_of(&task.service_labels)).without_secrets_of(present, "/Spec")
 }
 
 async fn logs(
     State(state): State<ServerState>,
+    admission: Admission,
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     query: Params,
 ) -> Result<Response> {
     let task = state.node().task_inspect(&id)?;
+    admission.check_logs(&task.service_labels)?;
     task_logs_response(&state, version, &query, task.spec.container.tty, LogsOf::Task(task.id)).await
 }
 

@@ -17,10 +17,10 @@ use crate::state::ServerState;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        get("/volumes", Need::Read, list).forward(Forward::ToNamedNode),
+        get("/volumes", Need::Read, list).forward(Forward::ToNamedNode).redact(skep_api::redact::foreign_values),
         post("/volumes/create", Need::Admin, create).body(HOST_JSON_BYTES),
         post("/volumes/prune", Need::Admin, prune).forward(Forward::ToNamedNode),
-        get("/volumes/{name}", Need::Read, inspect),
+        get("/volumes/{name}", Need::Read, inspect).redact(skep_api::redact::foreign_values),
         delete("/volumes/{name}", Need::Admin, remove),
         put("/volumes/{name}", Need::Admin, update),
     ]

@@ -183,6 +183,7 @@ pub(super) fn of_skep_role(view: &View, role: &Role, namespace: &str) -> Vec<Acc
         Role::Operator(stacks) => stacks,
     };
     let mut rules = of_readers(view);
+    rules.iter_mut().for_each(|rule| rule.resources.retain(|resource| resource != "pods/log"));
     // The URL of a new namespace has no name, so admission control checks which one it is.
     rules.push(rule(CORE, "create", "namespaces"));
     rules.push(AccessRule {

@@ -11,6 +11,7 @@ mod followed_images;
 mod identities;
 mod key_changes;
 mod leavers;
+mod logs;
 mod missed_guards;
 mod no_escalation;
 mod pods;

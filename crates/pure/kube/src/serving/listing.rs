@@ -59,6 +59,7 @@ impl Page {
 pub fn get(view: &View, log: &ChangeLog, target: &Target, shape: Shape, now: Timestamp) -> Result<Value, Status> {
     let mut object = read::get(view, target.resource, &target.namespace, &target.name)?;
     log.stamp(view, target.resource, std::slice::from_mut(&mut object));
+    target.hide_values(&mut object);
     Ok(if target.subresource == "scale" {
         scale_of(target.resource, &object)
     } else {
@@ -81,6 +82,7 @@ pub fn list(view: &View, log: &ChangeLog, target: &Target, page: &Page, shape: S
     let remaining = page.limit.map_or(0, |limit| objects.len().saturating_sub(limit));
     objects.truncate(objects.len() - remaining);
     log.stamp(view, target.resource, &mut objects);
+    objects.iter_mut().for_each(|object| target.hide_values(object));
     let mut metadata = json!({"resourceVersion": complete_version(view.index())});
     if let Some(last) = objects.last().filter(|_| remaining > 0) {
         let position = Position { index: view.index(), namespace: last.namespace().into(), name: last.name().into() };

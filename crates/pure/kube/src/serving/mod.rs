@@ -17,6 +17,7 @@ pub mod shape;
 pub mod spdy;
 pub mod target;
 pub mod upload;
+mod values;
 pub mod watch;
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use skep_access::kubernetes::Action;
 use skep_kubeapi::{Resource, Status};
+use skep_model::admin::access::Role;
 use skep_store::View;
 
 use super::filter::Filter;
@@ -36,6 +37,8 @@ pub struct Target {
     pub name: String,
     pub subresource: String,
     pub filter: Filter,
+    /// Objects keep the values of their variables only in the namespaces that this role may change.
+    pub reader: Role,
 }
 
 pub fn unknown_path() -> Status {
@@ -105,7 +108,7 @@ impl Target {
         let is_narrowed = name.is_empty() && matches!(operation, Operation::List | Operation::Watch);
         let name = filter.name().filter(|_| is_narrowed).unwrap_or(name).to_owned();
         let [namespace, subresource] = [namespace, subresource].map(str::to_owned);
-        Ok(Some(Self { operation, resource, namespace, name, subresource, filter }))
+        Ok(Some(Self { operation, resource, namespace, name, subresource, filter, reader: Role::ReadOnly }))
     }
 
     pub fn action(&self) -> Action {

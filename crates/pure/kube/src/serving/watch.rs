@@ -105,13 +105,13 @@ impl Cursor {
         while lines.len() < CHUNK_BYTES
             && let Some((happened, state)) = self.unsent.pop_front()
         {
-            lines += &match self.shape {
-                Shape::Whole => line(happened, &state.json),
-                shape => line(
-                    happened,
-                    &shape.one(self.target.resource, state.json.parse::<Value>().unwrap_or_default(), now),
-                ),
-            };
+            if self.shape == Shape::Whole && !self.target.may_hide_values() {
+                lines += &line(happened, &state.json);
+                continue;
+            }
+            let mut object = state.json.parse::<Value>().unwrap_or_default();
+            self.target.hide_values(&mut object);
+            lines += &line(happened, &self.shape.one(self.target.resource, object, now));
         }
         lines
     }

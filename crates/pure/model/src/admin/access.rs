@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
+use crate::{Labels, STACK_LABEL, Timestamp};
 use crate::deploys::validate;
 use crate::error::{Invalid, invalid};
 
@@ -16,18 +16,33 @@ use crate::error::{Invalid, invalid};
 #[serde(try_from = "String", into = "String")]
 pub enum Role {
     ReadOnly,
-    /// Reads everything that `ReadOnly` does, and changes these stacks.
+    /// Sees what `ReadOnly` does, except the logs of other stacks, and changes these stacks.
     Operator(BTreeSet<String>),
     Admin,
 }
 
 impl Role {
+    /// Whoever may change a stack also sees the values of its variables, and nobody else does.
     pub fn may_change(&self, stack: &str) -> bool {
         match self {
             Self::Admin => true,
             Self::Operator(stacks) => stacks.contains(stack),
             Self::ReadOnly => false,
         }
+    }
+
+    /// Same as [`Self::may_change`], for the stack of an object with these labels.
+    pub fn is_in_charge_of(&self, labels: &Labels) -> bool {
+        self.may_change(stack_in(labels))
+    }
+
+    /// `read-only` reads all logs, because log collectors have that role.
+    pub fn may_read_logs(&self, stack: &str) -> bool {
+        *self == Self::ReadOnly || self.may_change(stack)
+    }
+
+    pub fn may_read_logs_of(&self, labels: &Labels) -> bool {
+        self.may_read_logs(stack_in(labels))
     }
 
     /// The role of somebody who has both.
@@ -38,6 +53,11 @@ impl Role {
             (own, other) => own.max(other),
         }
     }
+}
+
+/// No operator has the empty stack.
+fn stack_in(labels: &Labels) -> &str {
+    labels.get(STACK_LABEL).map_or("", String::as_str)
 }
 
 impl FromStr for Role {

@@ -73,13 +73,14 @@ impl Query {
         found
     }
 
-    /// Every role reads logs and events. The audit log and the output of builds are for admins, and for the operators
-    /// of the stack.
+    /// Every role reads events. The audit log and the output of builds are for admins, and for the operators of the
+    /// stack. Other lines are those of logs.
     fn as_allowed(&self, mut entry: TimelineEntry) -> Option<TimelineEntry> {
         let is_in_charge = self.role.may_change(&entry.stack);
         match entry.kind {
             EntryKind::Change if !is_in_charge => return None,
             EntryKind::Build if !is_in_charge => entry.lines.clear(),
+            _ if !self.role.may_read_logs(&entry.stack) => entry.lines.clear(),
             _ => {}
         }
         Some(entry)

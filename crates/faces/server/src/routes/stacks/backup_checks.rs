@@ -27,9 +27,11 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn inspect(State(state): State<ServerState>, Path(stack): Path<String>) -> Result<Json<BackupCheckRow>> {
+async fn inspect(State(state): State<ServerState>, admission: Admission, Path(stack): Path<String>) -> Result<Json<BackupCheckRow>> {
     let (mut row, task) = check(&state.node().view()?, &stack, now());
-    if let Some(report) = row.failure.take() {
+    if !admission.caller().role.may_read_logs(&stack) {
+        row.output.clear();
+    } else if let Some(report) = row.failure.take() {
         row.failure = Some(with_last_lines(state.node(), report, task).await);
     }
     Ok(Json(row))

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{asked_revision, no_revision, no_stack};
+use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path};
 use crate::route::{Forward, Need, Route, doc, get};
@@ -54,7 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn watch(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
+async fn watch(State(state): State<ServerState>, admission: Admission, Path(name): Path<String>, query: Params) -> Result<Response> {
     let mut view = state.node().view()?;
     let lowest = query.number("revision")?.unwrap_or(1);
     // Clients give up after a 404, so it must not come from a manager that has not heard of the revision yet.
@@ -67,7 +68,8 @@ async fn watch(State(state): State<ServerState>, Path(name): Path<String>, query
         return Err(ApiError::invalid(format!("revision {number} of {name} was found running, and never deployed")));
     }
     let (sender, messages) = mpsc::channel(1);
-    let feed = Feed { state: state.clone(), name, number, sender: sender.clone() };
+    let shows_logs = admission.caller().role.may_read_logs(&name);
+    let feed = Feed { shows_logs, state: state.clone(), name, number, sender: sender.clone() };
     tokio::spawn(async move {
         tokio::select! {
             _ = Box::pin(feed.run(view)) => {}
@@ -81,6 +83,7 @@ struct Feed {
     state: ServerState,
     name: String,
     number: u64,
+    shows_logs: bool,
     sender: mpsc::Sender<Bytes>,
 }
 
@@ -97,7 +100,7 @@ impl Feed {
             if failure.is_none()
                 && let Some((report, task)) = progress::failure(&view, &earlier, &self.name, self.number, now())
             {
-                failure = Some(with_last_lines(node, report, task).await);
+                failure = Some(with_last_lines(node, report, task.filter(|_| self.shows_logs)).await);
             }
             let begun = Instant::now();
             let present =
