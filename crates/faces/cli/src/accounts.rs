@@ -65,7 +65,7 @@ pub enum AccountCommand {
     },
     /// Remove accounts; without any the dashboard is off
     ///
-    /// The tokens that an account has made end with it. The command lists the keys that its user could have seen.
+    /// An account's tokens end with it. The command lists the keys that its user could have seen.
     #[command(visible_alias = "remove")]
     Rm {
         #[arg(required = true, add = complete::names(ACCOUNTS, |account: Account| account.name))]
@@ -86,6 +86,9 @@ pub enum TokenCommand {
         /// Time until it expires, such as 30m, 1h or 90d [default: never]
         #[arg(long, value_parser = time::seconds)]
         ttl: Option<u64>,
+        /// Account that the token ends with, and whose role limits it [default: your own]
+        #[arg(long, add = complete::names(ACCOUNTS, |account: Account| account.name))]
+        account: Option<String>,
     },
     /// List the tokens
     #[command(visible_alias = "list")]
@@ -123,6 +126,7 @@ struct TokenRow {
     created: String,
     expires: String,
     last_used: String,
+    owner: String,
 }
 
 pub(crate) async fn account(api: &Api, command: AccountCommand) -> anyhow::Result<()> {
@@ -150,8 +154,9 @@ pub(crate) async fn account(api: &Api, command: AccountCommand) -> anyhow::Resul
         }
         AccountCommand::Update { name, role, password, password_stdin } => {
             let password = (password || password_stdin).then(|| read_password(password_stdin)).transpose()?;
-            api.post(&format!("{ACCOUNTS}/{}", escaped(&name)), &AccountUpdate { role, password }).await?;
+            let answer = api.post(&format!("{ACCOUNTS}/{}", escaped(&name)), &AccountUpdate { role, password }).await?;
             println!("{name}");
+            crate::consent::explain_answer(&answer);
         }
         AccountCommand::ResetSecondFactor { name } => {
             api.call("DELETE", &format!("{ACCOUNTS}/{}/second-factor", escaped(&name)), Vec::new()).await?;
@@ -184,8 +189,8 @@ pub(crate) async fn account(api: &Api, command: AccountCommand) -> anyhow::Resul
 
 pub(crate) async fn token(api: &Api, command: TokenCommand) -> anyhow::Result<()> {
     match command {
-        TokenCommand::Create { name, role, ttl } => {
-            let new = NewToken { name, role, ttl_seconds: ttl.unwrap_or(0) };
+        TokenCommand::Create { name, role, ttl, account } => {
+            let new = NewToken { name, role, ttl_seconds: ttl.unwrap_or(0), account };
             let CreatedToken { token } = decode(&api.post(TOKENS, &new).await?)?;
             println!("{token}");
             if let Err(error) = dashboard_url(api).await {
@@ -197,11 +202,12 @@ pub(crate) async fn token(api: &Api, command: TokenCommand) -> anyhow::Result<()
             let row = |item: Token| TokenRow {
                 created: time::relative(&item.created_at),
                 expires: time::relative(&item.expires_at),
+                owner: item.made_by.clone(),
                 last_used: time::relative(&item.used_at),
                 item,
             };
             list.print(
-                &["Name", "Role", "Created", "Expires", "MadeBy", "LastUsed"],
+                &["Name", "Role", "Created", "Expires", "Owner", "LastUsed"],
                 api.get::<Vec<_>>(TOKENS).await?.into_iter().map(row),
             )
         }

@@ -204,8 +204,7 @@ impl Api {
             match self.call("DELETE", &format!("{path}/{}{query}", escaped(name)), Vec::new()).await {
                 Ok(answer) => {
                     println!("{name}");
-                    let effect: skep_api::volume_home::Effect = serde_json::from_slice(&answer).unwrap_or_default();
-                    crate::consent::explain(&effect.consequences);
+                    crate::consent::explain_answer(&answer);
                 }
                 Err(error) => errors.push(format!("{error:#}")),
             }

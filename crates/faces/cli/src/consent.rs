@@ -18,6 +18,12 @@ pub(crate) fn explain(sentences: &[String]) {
     sentences.iter().for_each(|sentence| eprintln!("{}", plain(sentence)));
 }
 
+/// Prints the consequences that the daemon's answer names, if it has any.
+pub(crate) fn explain_answer(answer: &[u8]) {
+    let effect: skep_api::volume_home::Effect = serde_json::from_slice(answer).unwrap_or_default();
+    explain(&effect.consequences);
+}
+
 /// Whether somebody would see a question, and could answer it.
 pub(crate) fn has_terminal() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()

@@ -56,7 +56,7 @@ impl Kubeconfig {
             Role::ReadOnly | Role::Admin => None,
         };
         let namespace = self.namespace.or(own_stack).unwrap_or_else(|| "default".to_owned());
-        let new = NewToken { name: name.clone(), role: self.role, ttl_seconds: self.ttl.unwrap_or(0) };
+        let new = NewToken { name: name.clone(), role: self.role, ttl_seconds: self.ttl.unwrap_or(0), account: None };
         let CreatedToken { token } = decode(&api.post(TOKENS, &new).await?)?;
         eprintln!("Created the token {name} with the role {}. `skep token rm {name}` revokes it.", new.role);
         let authority = STANDARD.encode(served.authority);

@@ -82,7 +82,7 @@ impl Admission {
         Author { label, caller: self.caller() }
     }
 
-    /// Names the person behind the request: for a token, its maker. So a token's tokens end with that person, too.
+    /// Names the person behind the request: for a token, its owner. So a token's tokens end with that person, too.
     pub(crate) fn person(&self) -> String {
         let Some(caller) = &self.caller else { return GitIdentity::Owner.name().to_owned() };
         let Some(token) = caller.name.strip_prefix("token ") else { return caller.name.clone() };

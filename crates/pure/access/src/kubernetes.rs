@@ -51,7 +51,7 @@ pub fn impersonate(view: &View, sender: &User, name: &str, groups: &[String]) ->
     if !groups.iter().any(|group| group == implied) {
         groups.push(implied.to_owned());
     }
-    let role = view.get::<skep_model::admin::access::Token>(name).map(|token| token.spec.role.clone());
+    let role = crate::token::role_of_name(view, name);
     Ok(User::Impersonated { name: name.to_owned(), groups, role })
 }
 
@@ -63,8 +63,8 @@ pub enum Question<'a> {
 
 /// Decides for a user that a review names. The name of one of skep's tokens has that token's role.
 pub fn is_allowed_to(view: &View, name: &str, groups: &[String], question: &Question<'_>) -> bool {
-    let role = view.get::<skep_model::admin::access::Token>(name).map(|token| &token.spec.role);
-    let rules_in = |namespace: &str| rules_of_subject(view, name, groups, role, namespace);
+    let role = crate::token::role_of_name(view, name);
+    let rules_in = |namespace: &str| rules_of_subject(view, name, groups, role.as_ref(), namespace);
     match question {
         Question::Action(action) => rules_in(&action.namespace).iter().any(|rule| action.is_allowed_by(rule)),
         Question::Url { verb, path } => rules_in("").iter().any(|rule| rules::allows_url(rule, verb, path)),

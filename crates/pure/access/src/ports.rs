@@ -37,20 +37,24 @@ pub fn kubernetes_port(settings: &Settings) -> Option<u16> {
 pub(crate) fn check_kubernetes_port(view: &View, settings: &Settings) -> Result<(), String> {
     let present = kubernetes_port(&view.settings());
     let Some(wanted) = kubernetes_port(settings).filter(|port| Some(*port) != present) else { return Ok(()) };
+    match holder_of(view, (Protocol::Tcp, wanted)) {
+        Some(holder) => Err(format!("{holder} uses port {wanted}: set kubernetes.port to another one")),
+        None => Ok(()),
+    }
+}
+
+/// Names whoever has this port on the hosts.
+pub(crate) fn holder_of(view: &View, wanted: (Protocol, u16)) -> Option<String> {
     let publisher = view.services().find(|service| {
         let given = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         let asked = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-        given.chain(asked).any(|port| port.protocol == Protocol::Tcp && port.published_port == wanted)
+        given.chain(asked).any(|port| (port.protocol, port.published_port) == wanted)
     });
-    let holder = match publisher {
-        Some(service) => format!("the service {}", service.spec.name),
-        None if swarm_ports(view).contains(&(Protocol::Tcp, wanted)) => "the swarm".to_owned(),
-        None => match view.ports_of_cluster_services().get(&(Protocol::Tcp, wanted)) {
-            Some(name) => format!("the Service {name}"),
-            None => return Ok(()),
-        },
-    };
-    Err(format!("{holder} uses port {wanted}: set kubernetes.port to another one"))
+    match publisher {
+        Some(service) => Some(format!("the service {}", service.spec.name)),
+        None if swarm_ports(view).contains(&wanted) => Some("the swarm".to_owned()),
+        None => view.ports_of_cluster_services().get(&wanted).map(|name| format!("the Service {name}")),
+    }
 }
 
 /// Why a service may not publish its ports. The mesh takes all packets to a published port on every host. If it took

@@ -45,7 +45,7 @@ pub struct Token {
     pub created_at: String,
     /// RFC 3339; empty if the token never expires.
     pub expires_at: String,
-    /// `account NAME`, `oidc NAME` or `root`; empty for a token of release 0.3.0 or older.
+    /// Its owner: `account NAME`, `oidc NAME` or `root`; empty for a token of release 0.3.0 or older.
     #[serde(default)]
     pub made_by: String,
     /// RFC 3339, exact to an hour; empty if no use is known.
@@ -62,6 +62,9 @@ pub struct NewToken {
     /// Zero for a token that never expires.
     #[serde(rename = "TTLSeconds", default)]
     pub ttl_seconds: u64,
+    /// The account that the token ends with, and whose role limits it. By default it belongs to the caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]

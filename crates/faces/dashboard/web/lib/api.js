@@ -14,6 +14,9 @@ export const mayChange = (stack = "") =>
 
 const csrf = () => localStorage.getItem("csrf") ?? "";
 
+/** Ends when the last sign-in has its answer. A sign-in can replace the present session. */
+let signingIn = Promise.resolve();
+
 /**
  * For links and WebSockets, which cannot have the header.
  * @param {string} path must have a `?`
@@ -26,13 +29,15 @@ export const withSession = (path) => `${path}&csrf=${csrf()}`;
  * @param {RequestInit} [options]
  */
 export async function send(path, options) {
-  const response = await fetch(path, { ...options, redirect: "error", headers: { "X-Skep-CSRF": csrf() } }).catch(
+  const session = csrf();
+  const response = await fetch(path, { ...options, redirect: "error", headers: { "X-Skep-CSRF": session } }).catch(
     () => {
       throw new Error("The manager does not answer.");
     },
   );
   if (response.ok) return response;
-  if (response.status === 401) forgetUser();
+  // The end of an older session says nothing about the present one.
+  if (response.status === 401) signingIn.then(() => session === csrf() && forgetUser());
   const { message } = await response.json().catch(() => ({ message: `The manager answered ${response.status}.` }));
   throw new Error(
     message === "page not found"
@@ -68,6 +73,16 @@ export async function* stream(path, signal) {
     rest = lines.pop() ?? "";
     yield lines.filter(Boolean).map((line) => JSON.parse(line.replace(/^data:/, "")));
   }
+}
+
+/** @type {(path: string, body: Json) => Promise<Json>} */
+export function beginSession(path, body) {
+  const begun = post(path, body).then((answer) => {
+    localStorage.setItem("csrf", answer.CSRF);
+    return answer;
+  });
+  signingIn = begun.catch(() => {});
+  return begun;
 }
 
 export async function identify() {

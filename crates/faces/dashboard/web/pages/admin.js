@@ -22,6 +22,11 @@ function roleField(defaultValue = "") {
     <datalist id="roles">${[...roles].map((role) => html`<option value=${role} />`)}</datalist>`;
 }
 
+/** @type {(title: string, answer: { Consequences: string[] }) => void} */
+function showConsequences(title, { Consequences }) {
+  if (Consequences.length > 0) ask({ title, body: Consequences.map((text) => html`<p>${text}</p>`) });
+}
+
 export function Accounts() {
   const fields = [field("Name"), roleField(), field("Password", NEW_PASSWORD)];
   /** @param {Json} account */
@@ -30,17 +35,18 @@ export function Accounts() {
       "Change",
       Name,
       [roleField(Role), field("Password", { ...NEW_PASSWORD, required: false, placeholder: "unchanged" })],
-      (it) => post(url`/skep/accounts/${Name}`, { Role: it.Role, Password: it.Password || null }),
+      async (it) => {
+        const answer = await post(url`/skep/accounts/${Name}`, { Role: it.Role, Password: it.Password || null });
+        showConsequences(`${Name} has a new role`, answer);
+      },
     ),
     RecoveryCodes !== undefined &&
       action("Reset", `the second factor of ${Name}`, "Its sessions end, and its password alone signs in.", () =>
         remove(url`/skep/accounts/${Name}/second-factor`),
       ),
-    action("Remove", Name, "Its sessions and its tokens end. Without any account the dashboard is off.", async () => {
-      /** @type {{ Consequences: string[] }} */
-      const { Consequences } = await (await remove(url`/skep/accounts/${Name}?effect=1`)).json();
-      if (Consequences.length > 0)
-        ask({ title: `${Name} is removed`, body: Consequences.map((text) => html`<p>${text}</p>`) });
+    action("Remove", Name, "Its sessions and its tokens end. Other tokens that reach its stacks are listed.", async () => {
+      const answer = await remove(url`/skep/accounts/${Name}?effect=1`);
+      showConsequences(`${Name} is removed`, await answer.json());
     }),
   ];
   return [
@@ -62,10 +68,11 @@ export function Tokens() {
     field("Name"),
     roleField(),
     field("Days", { type: "number", min: 1, required: false, placeholder: "never expires" }),
+    field("Account", { required: false, placeholder: "yours; the token ends with it" }),
   ];
   /** @param {Json} values */
-  async function create({ Name, Role, Days }) {
-    const { Token } = await post("/skep/tokens", { Name, Role, TTLSeconds: Days * 86_400 });
+  async function create({ Name, Role, Days, Account }) {
+    const { Token } = await post("/skep/tokens", { Name, Role, TTLSeconds: Days * 86_400, Account: Account || null });
     ask({ title: `Token ${Name}`, body: ["It is shown only now.", copyable(Token)] });
   }
   const none = empty("KeyRound", "There are no tokens.", "A token lets CI or a script use the API in a role.");
@@ -77,7 +84,7 @@ export function Tokens() {
       [
         ...COLUMNS,
         timeOrNeverColumn("Expires", (it) => it.ExpiresAt),
-        ["Made by", (it) => it.MadeBy],
+        ["Owner", (it) => it.MadeBy],
         timeColumn("Last used", (it) => it.UsedAt),
       ],
       ({ Name }) => action("Remove", Name, "Its streams end, too.", () => remove(url`/skep/tokens/${Name}`)),

@@ -1,6 +1,6 @@
 // Signing in, and the user's own page.
 import { useState } from "preact/hooks";
-import { forgetUser, get, identify, messageOf, post, user } from "../lib/api.js";
+import { beginSession, forgetUser, get, identify, messageOf, post, user } from "../lib/api.js";
 import { html, toValue } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { button, failure, heading } from "../parts/basics.js";
@@ -14,8 +14,7 @@ const PASSWORD = { type: "password", autocomplete: "current-password" };
 
 /** @type {(path: string, body: Json) => Promise<void>} */
 async function signIn(path, body) {
-  const { CSRF, RecoveryCodes } = await post(path, body);
-  localStorage.setItem("csrf", CSRF);
+  const { RecoveryCodes } = await beginSession(path, body);
   await identify();
   if (RecoveryCodes) showRecoveryCodes(RecoveryCodes);
 }

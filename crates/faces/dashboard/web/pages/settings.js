@@ -4,7 +4,7 @@ import { html } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
 import { heading, loading } from "../parts/basics.js";
-import { action, field } from "../parts/dialog.js";
+import { action, ask, field } from "../parts/dialog.js";
 import { presetText } from "../parts/table.js";
 
 /**
@@ -64,9 +64,6 @@ const GROUPS = {
   },
 };
 
-/** A new swarm starts with `public`, but the default is `off`. So a reset would switch the encryption off. */
-const WITHOUT_RESET = "network.encryption";
-
 /** The words for the values of a switch. */
 const SWITCH = new Map(Object.entries({ true: "on", false: "off" }));
 
@@ -85,13 +82,24 @@ function valueField({ Key, Value, Default }) {
   return field("Value", { defaultValue, spellcheck: false }, Key === "trusted-ca" ? "textarea" : "input");
 }
 
+/** @param {string} port */
+function showNewAddress(port) {
+  const address = `https://${location.hostname}:${port}/`;
+  const advice = "If a firewall blocks that port, run this over SSH: skep settings unset dashboard.port";
+  ask({ title: "The dashboard has moved", body: html`<p><a href=${address}>${address}</a></p><p>${advice}</p>` });
+}
+
 /** @type {(setting: SettingRow, name: string) => Content} */
 function settingRow(setting, name) {
   const { Key, Value, Default, Description } = setting;
   /** @param {string} value */
   const shown = (value) => (SWITCH.has(Default) && SWITCH.get(value)) || value;
   /** @param {Json} values */
-  const set = (values) => post("/skep/settings", { [Key]: values.Value?.trim() ?? null });
+  async function set(values) {
+    const value = values.Value?.trim() ?? null;
+    await post("/skep/settings", { [Key]: value });
+    if (Key === "dashboard.port" && (value || Default) !== Value) showNewAddress(value || Default);
+  }
   const isChanged = Value !== Default;
   const isFound = Key === presetText();
   const effect = Default ? `Restores the default, which is ${shown(Default)}.` : "Removes the value.";
@@ -100,7 +108,7 @@ function settingRow(setting, name) {
       <div><b>${name}</b> <code class="dim">${Key}</code><p class="dim">${Description}</p></div>
       ${isChanged ? html`<b class="value">${shown(Value)}</b>` : html`<span class="value dim">${shown(Value) || "not set"}</span>`}
       <div class="row">
-        ${isChanged && Key !== WITHOUT_RESET && action("Reset", `“${name}”`, effect, set)}
+        ${isChanged && action("Reset", `“${name}”`, effect, set)}
         ${action("Change", `“${name}”`, [valueField(setting), Description], set)}
       </div>
     </li>`;

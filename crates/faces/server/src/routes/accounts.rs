@@ -32,10 +32,10 @@ pub(crate) fn routes() -> Vec<Route> {
         post("/skep/accounts/{name}", Need::Admin, update_account)
             .unaudited()
             .body(FORM_BYTES)
-            .manual(doc("Changes an account's role or password.").takes::<AccountUpdate>()),
+            .manual(doc("Changes an account's role or password. `Consequences` names the tokens that are concerned.").takes::<AccountUpdate>().returns::<Effect>()),
         delete("/skep/accounts/{name}", Need::Admin, remove_account).unaudited().manual(
-            doc("Removes an account, and ends its sessions and the tokens that it has made.")
-                .query("keepTokens", "With `1`, its tokens stay, and the caller counts as their maker.")
+            doc("Removes an account, and ends its sessions and its tokens.")
+                .query("keepTokens", "With `1`, its tokens stay, and the caller becomes their owner.")
                 .query("effect", "With `1`, answers 200, with `Consequences`: what has ended, and the keys to change.")
                 .status(204),
         ),
@@ -82,12 +82,13 @@ async fn update_account(
     admission: Admission,
     Path(name): Path<String>,
     OwnJson(update): OwnJson<AccountUpdate>,
-) -> Result<()> {
+) -> Result<Json<Effect>> {
     let password_hash = match update.password {
         Some(password) => Some(password::hash(password).await?),
         None => None,
     };
-    admission.write(Intent::UpdateAccount { name, role: update.role, password_hash }).await.map(drop)
+    let consequences = admission.write(Intent::UpdateAccount { name, role: update.role, password_hash }).await?.warnings;
+    Ok(Json(Effect { consequences, ..Effect::default() }))
 }
 
 async fn remove_account(admission: Admission, Path(name): Path<String>, query: Params) -> Result<Response> {
@@ -108,15 +109,16 @@ async fn reset_second_factor(admission: Admission, Path(name): Path<String>) -> 
 }
 
 async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Vec<api::Token>>> {
+    let view = state.node().view()?;
     let row = |Stored { name, spec: token, .. }: Stored<'_, Token>| api::Token {
         name: name.to_owned(),
-        role: token.role.clone(),
+        role: skep_access::token::role(&view, token).unwrap_or_else(|| token.role.clone()),
         created_at: token.created_at.to_string(),
         expires_at: token.expires_at.map_or_else(String::new, |at| at.to_string()),
         made_by: token.made_by.clone(),
         used_at: token.used_at.map_or_else(String::new, |at| at.to_string()),
     };
-    Ok(Json(state.node().view()?.all::<Token>().map(row).collect()))
+    Ok(Json(view.all::<Token>().map(row).collect()))
 }
 
 async fn create_token(
@@ -125,7 +127,8 @@ async fn create_token(
 ) -> Result<(StatusCode, Json<CreatedToken>)> {
     let text = token::generate(&new.name);
     let life = (new.ttl_seconds > 0).then(|| Duration::from_secs(new.ttl_seconds));
-    let (digest, made_by) = (token::digest(&text), admission.person());
+    let digest = token::digest(&text);
+    let made_by = new.account.map_or_else(|| admission.person(), |account| format!("account {account}"));
     admission.write(Intent::CreateToken { name: new.name, role: new.role, digest, life, made_by }).await?;
     Ok((StatusCode::CREATED, Json(CreatedToken { token: text })))
 }

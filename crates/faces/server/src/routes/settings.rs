@@ -44,8 +44,9 @@ async fn update(
     admission: Admission,
     OwnJson(changes): OwnJson<Changes>,
 ) -> Result<()> {
-    if let Some(Some(value)) = changes.get(settings::NETWORK_ENCRYPTION.key) {
-        super::doctor::check_encryption(&state, value).await?;
+    if let Some(value) = changes.get(settings::NETWORK_ENCRYPTION.key) {
+        let value = value.as_deref().filter(|value| !value.is_empty());
+        super::doctor::check_encryption(&state, value.unwrap_or(settings::NETWORK_ENCRYPTION.default)).await?;
     }
     admission.write(Intent::UpdateSettings(changes)).await.map(drop)
 }

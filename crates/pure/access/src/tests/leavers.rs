@@ -1,13 +1,13 @@
 //! Tests of removing a user's account: the user's API tokens become invalid, and the reply lists the secrets and keys
 //! that the user could read and that should now be changed.
 
-use skep_model::admin::access::{Role, Token};
+use skep_model::admin::access::Token;
 
-use super::stacks::{deploying, shop};
+use super::stacks::{deploying, refusal, shop};
 use super::*;
-use crate::token::{digest, unnoted_use};
+use crate::token::{digest, find, unnoted_use};
 
-/// `ada` is an admin and `bob` an operator. Each has made a token of their own name, and root has made `ci`.
+/// `ada` is an admin and `bob` an operator. Each has a token of their own name, and root has `ci`.
 fn team() -> Swarm {
     let mut swarm = Swarm::new();
     let requested = shop(|requested| {
@@ -20,13 +20,19 @@ fn team() -> Swarm {
             Intent::CreateAccount { name: name.into(), role: role.parse().unwrap(), password_hash: "h".into() };
         swarm.ask(ADMIN, &account).unwrap();
     }
-    for (name, maker) in [("ada", "account ada"), ("bob", "account bob"), ("ci", "root")] {
-        let digest = digest(&format!("skep_{name}_secret"));
-        let token =
-            Intent::CreateToken { name: name.into(), role: Role::Admin, digest, life: None, made_by: maker.into() };
-        swarm.ask(ADMIN, &token).unwrap();
+    for (name, role, owner) in [("ada", ADMIN, "account ada"), ("bob", SHOP, "account bob"), ("ci", ADMIN, "root")] {
+        swarm.ask(ADMIN, &new_token(name, role, owner)).unwrap();
     }
     swarm
+}
+
+fn new_token(name: &str, role: &str, owner: &str) -> Intent {
+    let digest = digest(&format!("skep_{name}_secret"));
+    Intent::CreateToken { name: name.into(), role: role.parse().unwrap(), digest, life: None, made_by: owner.into() }
+}
+
+fn new_role(name: &str, role: &str) -> Intent {
+    Intent::UpdateAccount { name: name.into(), role: Some(role.parse().unwrap()), password_hash: None }
 }
 
 fn remove(swarm: &mut Swarm, name: &str, heir: Option<&str>) -> String {
@@ -78,4 +84,50 @@ fn the_use_of_a_token_is_noted_once_an_hour() {
     assert_eq!(is_due(&swarm, "skep_ci_guess", 2), None);
     assert!(swarm.ask(ADMIN, &Intent::NoteTokenUse { name: "ci".into() }).unwrap().audit.is_empty());
     assert_eq!([59, 62].map(|minutes| is_due(&swarm, "skep_ci_secret", minutes).is_some()), [false, true]);
+}
+
+#[test]
+fn a_token_never_has_more_than_its_account_has_now() {
+    let mut swarm = team();
+    let text = refusal(swarm.ask(ADMIN, &new_token("more", ADMIN, "account bob")));
+    assert!(text.contains("use --role operator:shop"), "{text}");
+    let role_of = |swarm: &Swarm, name: &str| {
+        find(swarm.view(), &format!("skep_{name}_secret"), Timestamp::ZERO).map(|(_, token)| token.role.to_string())
+    };
+    let told = swarm.ask(ADMIN, &new_role("ada", SHOP)).unwrap().reply.warnings.join("\n");
+    assert!(told.contains("The token ada of ada now has the role operator:shop."), "{told}");
+    assert!(told.contains("still reach what ada had: ci (admin)."), "{told}");
+    swarm.ask(ADMIN, &new_role("bob", "operator:blog")).unwrap();
+    assert_eq!([role_of(&swarm, "ada").as_deref(), role_of(&swarm, "bob").as_deref()], [Some(SHOP), None]);
+    remove(&mut swarm, "ada", Some("root"));
+    assert_eq!(role_of(&swarm, "ada").as_deref(), Some(SHOP));
+}
+
+#[test]
+fn a_removal_lists_the_tokens_of_others_that_reach_the_leavers_stacks() {
+    let mut swarm = team();
+    for (name, role) in [("for-bob", SHOP), ("blog", "operator:blog"), ("graphs", "read-only")] {
+        swarm.ask(ADMIN, &new_token(name, role, "root")).unwrap();
+    }
+    let told = remove(&mut swarm, "bob", None);
+    assert!(told.contains("what bob had: ada (admin), ci (admin), for-bob (operator:shop)."), "{told}");
+}
+
+#[test]
+fn only_the_socket_can_lock_the_admins_out_of_the_dashboard() {
+    let session = crate::CallerSession { id: "1".into(), user: "ada".into(), has_account: true, ends: Timestamp::ZERO };
+    let signed_in = Caller { session: Some(session), ..Caller::OWNER };
+    let setting = |key: &str, value: &str| Intent::UpdateSettings([(key.into(), Some(value.into()))].into());
+    let is_admitted = |swarm: &Swarm, caller: &Caller, intent: &Intent| {
+        crate::admit(swarm.view(), caller, intent, &Facts::default()).is_ok()
+    };
+    let mut swarm = team();
+    let steps_down = [new_role("ada", "read-only"), Intent::RemoveAccount { name: "ada".into(), heir: None }];
+    for intent in steps_down.iter().chain(&[setting("dashboard.port", "7946"), setting("dashboard.session", "1s")]) {
+        assert!(!is_admitted(&swarm, &signed_in, intent) && is_admitted(&swarm, &Caller::OWNER, intent));
+    }
+    swarm.ask(ADMIN, &new_role("bob", ADMIN)).unwrap();
+    for intent in steps_down.iter().chain(&[setting("dashboard.port", "8443"), setting("dashboard.session", "1h")]) {
+        assert!(is_admitted(&swarm, &signed_in, intent));
+    }
 }

@@ -45,6 +45,16 @@ impl Role {
         self.may_read_logs(stack_in(labels))
     }
 
+    /// Returns the part of this role that `limit` has too, or `None` if that is no role.
+    pub fn within(&self, limit: &Self) -> Option<Self> {
+        match (self, limit) {
+            (only, Self::Admin) | (Self::Admin, only) => Some(only.clone()),
+            (Self::Operator(own), Self::Operator(allowed)) if !own.is_disjoint(allowed) => Some(Self::Operator(own & allowed)),
+            (Self::ReadOnly, Self::ReadOnly) => Some(Self::ReadOnly),
+            _ => None,
+        }
+    }
+
     /// The role of somebody who has both.
     #[must_use]
     pub fn union(self, other: Self) -> Self {
@@ -153,7 +163,8 @@ pub struct Token {
     pub digest: String,
     pub created_at: Timestamp,
     pub expires_at: Option<Timestamp>,
-    /// `account ada`, `oidc …` or `root`, also if they used another token for it. Empty if that is not known.
+    /// Its owner: the account that it was made for, or else its maker, also if they used another token for it. It is
+    /// `account ada`, `oidc …` or `root`, and empty if that is not known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub made_by: String,
     /// Its last use may be up to an hour later.
@@ -162,6 +173,11 @@ pub struct Token {
 }
 
 impl Token {
+    /// Returns the name of the account that it belongs to.
+    pub fn account(&self) -> Option<&str> {
+        self.made_by.strip_prefix("account ")
+    }
+
     /// A token that has no known maker, and is unused.
     pub fn new(role: Role, digest: String, created_at: Timestamp, expires_at: Option<Timestamp>) -> Self {
         Self { role, digest, created_at, expires_at, made_by: String::new(), used_at: None }

@@ -63,7 +63,7 @@ settings! {
     OIDC_EMAIL_DOMAINS: "oidc.email-domains", "", Kind::Text, "Domains whose addresses count as verified";
     OTHER_TOOLS: "automation.other-tools", "false", Kind::Switch, "Labels of swarm-cronjob, Shepherd and others work";
     NETWORK_ANYWHERE: "network.anywhere", "false", Kind::Switch, "Hosts may be behind NAT; all overlays are encrypted";
-    NETWORK_ENCRYPTION: "network.encryption", "off", ENCRYPTION, "Overlays are encrypted: off, public (if a host has such an address) or always";
+    NETWORK_ENCRYPTION: "network.encryption", "public", ENCRYPTION, "Overlays are encrypted: off, public (if a host has such an address) or always";
     KUBERNETES_ENABLED: "kubernetes.enabled", "false", Kind::Switch, "Managers serve the Kubernetes API";
     KUBERNETES_PORT: "kubernetes.port", "6443", Kind::Number(u16::MAX), "TLS port of that API on every manager";
     METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep 30 days of usage and traffic";
@@ -127,6 +127,7 @@ impl Settings {
             return invalid(format!("there is no setting {key:?}: see `skep settings ls`"));
         };
         match value.filter(|value| !value.is_empty()) {
+            None if key == NETWORK_ENCRYPTION.key => self.0.insert(key.to_owned(), setting.default.to_owned()),
             None => self.0.remove(key),
             Some(value) => match setting.kind.check(&value) {
                 Ok(()) => self.0.insert(key.to_owned(), value),
@@ -137,7 +138,12 @@ impl Settings {
     }
 
     pub fn text(&self, setting: &Setting) -> &str {
-        self.0.get(setting.key).map_or(setting.default, String::as_str)
+        match self.0.get(setting.key) {
+            Some(value) => value,
+            // Only a swarm that is older than this setting lacks it, and its hosts may be unable to encrypt.
+            None if setting.key == NETWORK_ENCRYPTION.key => encryption::OFF,
+            None => setting.default,
+        }
     }
 
     pub fn is_on(&self, setting: &Setting) -> bool {
@@ -173,6 +179,12 @@ impl Settings {
     pub fn misses_second_factor(&self, account: &Account) -> bool {
         account.second_factor.is_none()
             && matches!((self.text(SECOND_FACTOR), &account.role), ("all", _) | ("admins", Role::Admin))
+    }
+
+    /// Whether single sign-on gives somebody the role admin.
+    pub fn has_oidc_admins(&self) -> bool {
+        let mapped = roles(self.text(OIDC_ROLES)).unwrap_or_default();
+        !self.text(OIDC_ISSUER).is_empty() && mapped.iter().any(|(_, role)| *role == Role::Admin)
     }
 
     /// The role of somebody who has these values in the claim [`OIDC_CLAIM`].
@@ -234,6 +246,14 @@ impl Kind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unsetting_the_encryption_gives_what_a_new_swarm_has() {
+        let mut settings = Settings::default();
+        assert_eq!(settings.text(NETWORK_ENCRYPTION), encryption::OFF);
+        settings.set(NETWORK_ENCRYPTION.key, None).unwrap();
+        assert_eq!(settings.text(NETWORK_ENCRYPTION), encryption::PUBLIC);
+    }
 
     #[test]
     fn values_are_checked_and_passwords_hidden() {

@@ -11,6 +11,7 @@ use skep_store::Format;
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
+use crate::kinds::identities::lockout;
 use crate::request::Request;
 
 pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<String>>) -> Result<Admitted> {
@@ -27,6 +28,7 @@ pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<St
         settings.set(key, value.clone()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
     }
     crate::ports::check_kubernetes_port(request.view, &settings).map_err(Denied::BadRequest)?;
+    lockout::check_settings(request, &settings)?;
     let keys = Vec::from_iter(changes.keys().map(String::as_str)).join(" ");
     let stored = request.view.put(Resource::new(ONLY, settings.clone()));
     let admitted = anywhere::follow(

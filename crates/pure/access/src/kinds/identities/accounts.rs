@@ -7,6 +7,7 @@ use skep_model::admin::settings::OIDC_ROLES;
 use skep_model::resource::{Kind, ONLY, Resource};
 use skep_store::{Format, LookupError, Refused, View};
 
+use super::{leavers, lockout};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::request::Request;
@@ -42,8 +43,10 @@ pub(crate) fn update(
         password_hash: password_hash.unwrap_or(&present.password_hash).to_owned(),
         ..present.clone()
     };
+    lockout::check_account(request, name, Some(role))?;
+    let consequences = leavers::after_new_role(request, name, &present.role, role);
     let action = if password_hash.is_some() { "account.password" } else { "account.update" };
-    Ok(request.admit_as(action, format!("{name} ({role})"), vec![request.view.put(Resource::new(name, account))]))
+    Ok(request.admit_as(action, format!("{name} ({role})"), vec![request.view.put(Resource::new(name, account))]).warning(consequences))
 }
 
 /// Also ends the account's sessions, which may be on the lost device.
@@ -67,6 +70,14 @@ pub(crate) fn create_token(
     let mut token = Token::new(role.clone(), digest.to_owned(), created_at, expires_at);
     if request.view.format() >= Format::FOURTH {
         made_by.clone_into(&mut token.made_by);
+    }
+    if let Some(owner) = token.account() {
+        let limit = &request.view.get::<Account>(owner).ok_or_else(|| not_found::<Account>(owner))?.spec.role;
+        if role.within(limit).as_ref() != Some(role) {
+            return Err(Denied::BadRequest(format!(
+                "a token of {owner} cannot have the role {role}, because that account has {limit}: use --role {limit}"
+            )));
+        }
     }
     Ok(request.admit_as("token.create", format!("{name} ({role})"), vec![request.view.put(Resource::new(name, token))]))
 }

@@ -1,5 +1,5 @@
-//! Removes a user's account, and by default the API tokens that the user created. The reply lists the credentials that
-//! the user may have copied, such as join tokens, so that an admin can change them.
+//! Removes a user's account, and by default its API tokens. The reply lists the credentials that the user may have
+//! copied, such as other tokens, so that an admin can change them. The reply to a lower role lists the tokens, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,19 +19,20 @@ use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::request::Request;
 
-/// The tokens that the account has made end, unless `heir` takes them over. The reply's warnings tell the rest.
+/// The account's tokens end, unless `heir` takes them over. The reply's warnings tell the rest.
 pub(crate) fn remove(request: &Request<'_>, name: &str, heir: Option<&str>) -> Result<Admitted> {
     let view = request.view;
     let key = ResourceKey::of::<Account>(name);
     let missing = || Denied::Store(Refused::NotFound { kind: key.kind.clone(), id: key.name.clone() });
     let account = view.get::<Account>(name).ok_or_else(missing)?;
-    let maker = format!("account {name}");
-    let tokens = Vec::from_iter(view.all::<Token>().filter(|token| token.spec.made_by == maker));
+    super::lockout::check_account(request, name, None)?;
+    let tokens = Vec::from_iter(view.all::<Token>().filter(|token| token.spec.account() == Some(name)));
     let mut changes = Vec::from_iter(view.delete::<Account>(name));
     for token in &tokens {
-        changes.extend(match heir {
-            Some(heir) => {
-                Some(view.put(Resource::new(token.name, Token { made_by: heir.into(), ..token.spec.clone() })))
+        // A token that the account's role has limited does not grow with its new owner's.
+        changes.extend(match heir.zip(crate::token::role(view, token.spec)) {
+            Some((heir, role)) => {
+                Some(view.put(Resource::new(token.name, Token { made_by: heir.into(), role, ..token.spec.clone() })))
             }
             None => view.delete::<Token>(token.name),
         });
@@ -48,11 +49,7 @@ pub(crate) fn remove(request: &Request<'_>, name: &str, heir: Option<&str>) -> R
             }
         });
     }
-    let unknown = Vec::from_iter(view.all::<Token>().filter(|it| it.spec.made_by.is_empty()).map(|it| it.name));
-    if account.spec.role == Role::Admin && !unknown.is_empty() {
-        sentences
-            .push(format!("Nobody knows who made these tokens: {}. `skep token rm` ends one.", unknown.join(", ")));
-    }
+    sentences.extend(foreign_tokens(request, name, &account.spec.role, None));
     let others = view.all::<Account>().filter(|other| other.name != name);
     let others = Vec::from_iter(others.map(|other| format!("{} ({})", other.name, other.spec.role))).join(", ");
     if account.spec.role == Role::Admin && !others.is_empty() {
@@ -67,6 +64,33 @@ pub(crate) fn remove(request: &Request<'_>, name: &str, heir: Option<&str>) -> R
         sentences.extend(keys.into_iter().map(|(what, command)| format!("  {what}: {command}")));
     }
     Ok(request.admit(changes).warning(sentences))
+}
+
+/// Says what becomes of the account's tokens, and which others reach a stack that it loses.
+pub(super) fn after_new_role(request: &Request<'_>, name: &str, old: &Role, new: &Role) -> Vec<String> {
+    let own = request.view.all::<Token>().filter(|token| token.spec.account() == Some(name));
+    let changed = own.filter_map(|token| match [old, new].map(|limit| token.spec.role.within(limit)) {
+        [before, after] if before == after => None,
+        [_, Some(role)] => Some(format!("The token {} of {name} now has the role {role}.", token.name)),
+        [_, None] => Some(format!("The token {} of {name} no longer works.", token.name)),
+    });
+    changed.chain(foreign_tokens(request, name, old, Some(new))).collect()
+}
+
+/// Names the valid tokens of other owners that have something which the account loses. Its user may have a copy.
+fn foreign_tokens(request: &Request<'_>, name: &str, old: &Role, new: Option<&Role>) -> Option<String> {
+    let is_valid = |token: &Token| token.expires_at.is_none_or(|end| request.facts.now < end);
+    let tokens = request.view.all::<Token>().filter(|token| token.spec.account() != Some(name) && is_valid(token.spec));
+    let reaching = Vec::from_iter(tokens.filter_map(|token| {
+        let role = crate::token::role(request.view, token.spec)?;
+        let shared = role.within(old)?;
+        let is_kept = new.is_some_and(|new| shared.within(new).as_ref() == Some(&shared));
+        (!is_kept).then(|| format!("{} ({role})", token.name))
+    }));
+    (!reaching.is_empty()).then(|| {
+        let names = reaching.join(", ");
+        format!("These tokens still reach what {name} had: {names}. If {name} knows one, end it with `skep token rm`.")
+    })
 }
 
 /// A branch is deployed in the role of whoever set that up. The remover's role may be higher, so it is not handed over.
@@ -108,18 +132,17 @@ fn keys_seen_by(view: &View, role: &Role) -> Vec<(String, String)> {
             add(&format!("the setting {key}"), &format!("skep settings set {key}=…"));
         }
     }
-    let is_own = |stack: &str| *role == Role::Admin || role.may_change(stack);
     for login in view.all::<RegistryLogin>().map(|stored| stored.spec).filter(|_| *role == Role::Admin) {
         let stack = if login.stack.is_empty() { String::new() } else { format!(" --stack {}", login.stack) };
         add(&format!("the login of {}", login.registry), &format!("skep registry login{stack} {}", login.registry));
     }
-    for stack in view.all::<Stack>().map(|stack| stack.name).filter(|stack| is_own(stack)) {
+    for stack in view.all::<Stack>().map(|stack| stack.name).filter(|stack| role.may_change(stack)) {
         let variables = view.stack_variables(stack).into_iter().filter(|(_, variable)| variable.is_secret);
         for (name, _) in variables.filter(|_| view.as_preview(stack).is_none()) {
             add(&format!("the variable {name} of {stack}"), &format!("skep env set -p {stack} --secret {name}"));
         }
     }
-    let services = view.services().filter(|it| is_own(it.spec.labels.get(STACK_LABEL).map_or("", String::as_str)));
+    let services = view.services().filter(|it| role.is_in_charge_of(&it.spec.labels));
     let used = services.flat_map(|service| service.spec.task.containers()).flat_map(|container| &container.secrets);
     let files = used.filter(|used| name_at(&used.file.name).is_none()).filter_map(|used| view.secret(&used.secret_id));
     // An admin can also read those that no service uses. A stack's unused secrets are old versions, or variables.
@@ -133,14 +156,13 @@ fn keys_seen_by(view: &View, role: &Role) -> Vec<(String, String)> {
         };
         keys.push((format!("the secret {name}"), how));
     }
-    keys.extend(keys_in_variables(view));
+    keys.extend(keys_in_variables(view, role));
     keys
 }
 
-/// Every role reads the plain variables of every service.
-fn keys_in_variables(view: &View) -> Vec<(String, String)> {
+fn keys_in_variables(view: &View, role: &Role) -> Vec<(String, String)> {
     let mut by_stack = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for service in view.services() {
+    for service in view.services().filter(|service| role.is_in_charge_of(&service.spec.labels)) {
         let Some(stack) = service.spec.labels.get(STACK_LABEL).filter(|stack| view.as_preview(stack).is_none()) else {
             continue;
         };

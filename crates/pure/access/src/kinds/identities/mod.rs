@@ -2,4 +2,5 @@
 
 pub(crate) mod accounts;
 pub(crate) mod leavers;
+pub(crate) mod lockout;
 pub(crate) mod sessions;
