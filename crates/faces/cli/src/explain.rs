@@ -119,7 +119,12 @@ fn paragraphs(explanation: &Explanation) -> Vec<Vec<String>> {
     let mut findings = Vec::from_iter(&explanation.findings);
     let cause = explanation.cause().map(|position| findings.remove(position));
     let mut state = vec![plain(&explanation.summary)];
-    let sentences = explanation.volumes.iter().chain(&explanation.automation).chain(&explanation.past);
+    let sentences = explanation
+        .volumes
+        .iter()
+        .chain(&explanation.private_ports)
+        .chain(&explanation.automation)
+        .chain(&explanation.past);
     state.extend(sentences.map(|sentence| plain(sentence)));
     let verdict = match explanation.logged.is_empty() {
         true => "Nothing is wrong in what was checked.",

@@ -267,7 +267,10 @@ fn without_body(response: Response<Body>) -> Response<Body> {
     Response::from_parts(parts, Body::empty())
 }
 
-async fn converted(response: Response<Body>, conversion: Option<impl FnOnce(&mut serde_json::Value)>) -> Response<Body> {
+async fn converted(
+    response: Response<Body>,
+    conversion: Option<impl FnOnce(&mut serde_json::Value)>,
+) -> Response<Body> {
     const MAX_BYTES: usize = 64 << 20;
     let Some(conversion) = conversion.filter(|_| response.status().is_success()) else { return response };
     let body = axum::body::to_bytes(response.into_body(), MAX_BYTES).await;

@@ -22,7 +22,8 @@ impl Patterns {
             _ => text.to_owned(),
         };
         let set = RegexSetBuilder::new(filters.get(key).map(expression)).size_limit(MAX_COMPILED_BYTES).build();
-        let too_large = |_| ApiError::invalid(format!("the filter {key} is too large: use fewer or simpler expressions"));
+        let too_large =
+            |_| ApiError::invalid(format!("the filter {key} is too large: use fewer or simpler expressions"));
         Ok(Self(Some(set.map_err(too_large)?)))
     }
 

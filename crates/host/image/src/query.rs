@@ -36,15 +36,16 @@ impl ImageStore {
             let is_wanted = |image: &&Image| {
                 let at = image.file.created_at();
                 before.is_none_or(|t| at < t)
-                && since.is_none_or(|t| at > t)
-                && until.is_none_or(|t| at < t)
-                && match dangling {
-                    Some(true) => state.is_dangling(&image.id),
-                    Some(false) => state.names_of(&image.id).next().is_some(),
-                    None => all || !state.is_intermediate(&image.id),
-                }
+                    && since.is_none_or(|t| at > t)
+                    && until.is_none_or(|t| at < t)
+                    && match dangling {
+                        Some(true) => state.is_dangling(&image.id),
+                        Some(false) => state.names_of(&image.id).next().is_some(),
+                        None => all || !state.is_intermediate(&image.id),
+                    }
             };
-            let with_names = |image: &Image| (summary(&state, image), Vec::from_iter(state.names_of(&image.id).cloned()));
+            let with_names =
+                |image: &Image| (summary(&state, image), Vec::from_iter(state.names_of(&image.id).cloned()));
             Vec::from_iter(state.images().filter(is_wanted).map(with_names))
         };
         let mut images = Vec::new();

@@ -38,6 +38,7 @@ mod operator;
 mod plain_copies;
 mod ports;
 mod privilege;
+pub mod protected_ports;
 pub mod redact;
 mod request;
 mod routes;

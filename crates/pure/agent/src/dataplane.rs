@@ -161,9 +161,13 @@ fn overlay(source: Source<'_>, members: &mut Members, names: &mut ClusterNames) 
 /// route to.
 ///
 /// The ingress network has guards, too: tasks of other services have an address there, and clients of published ports
-/// come from outside or through a host.
+/// come from outside or through a host. So a service with a port on the loopback admits no task there.
 fn guards(Source { set, network, .. }: Source<'_>, members: &Members) -> Vec<Guard> {
-    let restricted = set.services.iter().filter_map(|(id, record)| Some((id, record.traffic.allow_from.as_ref()?)));
+    let nobody = Default::default();
+    let restricted = set.services.iter().filter_map(|(id, record)| {
+        let is_private = network.spec.ingress && record.ports.iter().any(|port| port.is_on_loopback());
+        Some((id, record.traffic.allow_from.as_ref().or(is_private.then_some(&nobody))?))
+    });
     let by_name = LazyCell::new(|| BTreeMap::from_iter(set.services.iter().map(|(id, record)| (&record.name, id))));
     let addresses = |service| members.tasks_of(service).map(|(_, task)| task.address);
     let mut guards = Vec::new();

@@ -3,6 +3,7 @@
 
 pub mod containers;
 pub mod external_names;
+pub(crate) mod htpasswd;
 pub(crate) mod pod_calls;
 pub(crate) mod route_sets;
 
@@ -213,14 +214,7 @@ impl Routing {
             aliases: aliases(service).cloned().collect(),
             private_aliases: skep_access::private_aliases(view, spec),
             network,
-            port: spec
-                .endpoint
-                .iter()
-                .flat_map(|it| &it.ports)
-                .filter(|it| it.protocol == Protocol::Tcp)
-                .map(|it| it.target_port)
-                .min()
-                .or_else(|| default_port(view, service)),
+            port: selection::lowest_published_port(spec).or_else(|| default_port(view, service)),
             virtual_ips: vips.map(|vip| (vip.network_id.clone(), vip.ip())).collect(),
             labels,
             container: None,

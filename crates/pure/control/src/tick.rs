@@ -28,6 +28,7 @@ pub(crate) fn tick_isolated(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> De
 pub(crate) fn decide(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>, isolation: &Rc<Isolation>) -> Decision {
     let mut plan = Plan::new(view, ctx.now, ctx.steady_since).isolated(isolation);
     plan.part(Part::Step("the sign-outs"), |plan| resources::reconcile(plan, dirty));
+    plan.part(Part::Step("nginx-proxy's passwords"), |plan| crate::routing::htpasswd::remember(plan, dirty));
     plan.part(Part::Step("the networks"), |plan| allocate::networks_and_nodes(plan, dirty));
     plan.part(Part::Step("the services' addresses"), |plan| allocate::services(plan, dirty));
     plan.part(Part::Step("the published pods"), |plan| allocate::published_pods(plan, dirty));

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use skep_access::protected_ports::usual_server;
 use skep_control::encryption;
 use skep_control::routing::Routing;
 use skep_model::admin::access::{Account, Role, Token};
@@ -21,22 +22,8 @@ use skep_routes::config::{Config, Traffic};
 use skep_routes::missed_guards::MissedGuard;
 use skep_store::View;
 
-/// The usual ports of servers that hold data, and are not made for strangers.
-const DATA_PORTS: [(u16, &str); 13] = [
-    (1433, "SQL Server"),
-    (2375, "Docker's API"),
-    (2379, "etcd"),
-    (3306, "MySQL"),
-    (5432, "PostgreSQL"),
-    (5672, "RabbitMQ"),
-    (5984, "CouchDB"),
-    (6379, "Redis"),
-    (6432, "PgBouncer"),
-    (9042, "Cassandra"),
-    (9200, "Elasticsearch"),
-    (11211, "memcached"),
-    (27017, "MongoDB"),
-];
+use crate::open_ports;
+
 const CACHE_IMAGES: [&str; 3] = ["redis", "valkey", "memcached"];
 const SOCKETS: [&str; 2] = ["/run/docker.sock", "/var/run/docker.sock"];
 /// Capabilities with which a container can leave its confinement.
@@ -54,6 +41,9 @@ pub fn find(view: &View) -> Vec<Exposure> {
     found.extend(view.services().filter_map(|service| database_on_host_network(view, service)));
     for (name, MissedGuard { says, advice, .. }) in crate::missed_guards::find(view) {
         found.push(exposure("guard", name, format!("{says}."), format!("{advice}.")));
+    }
+    for (spec, port) in open_ports::find(view).iter().filter(|(_, port)| port.server.is_none()) {
+        found.push(exposure("guard", &spec.name, open_ports::says(spec, port), open_ports::advice(view, spec, port)));
     }
     if encryption::crosses_the_internet(view) && !encryption::is_on(view) {
         found.push(exposure(
@@ -152,8 +142,7 @@ fn open_databases(view: &View, routes: &Config, service: &Service) -> Vec<Exposu
     let name = &service.spec.name;
     let task = if service.spec.mode == Mode::Global { "TASK".to_owned() } else { format!("{name}.1") };
     let finding = |(published, target)| {
-        let known = DATA_PORTS.iter().find(|(port, _)| *port == target).map(|(_, server)| *server);
-        let server = known.or(is_data_server(&service.spec.task.container).then_some("a database"))?;
+        let server = usual_server(target).or(is_data_server(&service.spec.task.container).then_some("a database"))?;
         let port = if published == 0 { "A published port".to_owned() } else { format!("Port {published}") };
         let says = format!("{port} leads to {server}, for everybody who reaches a host.");
         let advice =

@@ -22,6 +22,7 @@ pub mod maintenance;
 mod metrics;
 pub mod missed_guards;
 pub mod notices;
+pub mod open_ports;
 pub mod overview;
 pub mod pods;
 pub mod protection;

@@ -83,6 +83,21 @@ impl Middlewares {
         &self.names
     }
 
+    /// Returns the ports of the service's tasks to which a route with a known guard leads.
+    pub fn guarded_ports(&self, spec: &ServiceSpec) -> BTreeSet<u16> {
+        if !selection::may_have_routes(spec) {
+            return BTreeSet::new();
+        }
+        let site = Site::new(self, spec);
+        let has_known_guard = |router: &&Router| {
+            let names = site.middlewares_of(router);
+            guards_of(router).next().is_some()
+                || site.names.misses(&[], &Vec::from_iter(names.iter().map(String::as_str)))
+        };
+        let guarded = site.config.routers.iter().filter(|router| router.owner == spec.name).filter(has_known_guard);
+        guarded.flat_map(|router| site.config.servers_of(router)).map(|server| server.port).collect()
+    }
+
     /// Returns the first guard of the service that leaves a page open.
     pub fn missed_guard(&self, spec: &ServiceSpec) -> Option<MissedGuard> {
         if !may_have_guards(spec) {
@@ -102,7 +117,7 @@ impl<'a> Site<'a> {
             name: spec.name.clone(),
             labels,
             network: Some(NetworkId::from_bits(0)),
-            port: Some(80),
+            port: selection::lowest_published_port(spec).or(Some(80)),
             ..RoutedService::default()
         };
         let config = crate::compile(&swarm.bare_settings, [&service], &Files::new());
@@ -321,9 +336,7 @@ impl<'a> Site<'a> {
         let is_guard = |(key, value): &(&String, &String)| {
             let has_guard_type = key.to_lowercase().split('.').any(|part| GUARD_TYPES.contains(&part));
             let names_guard = is_list_of_middlewares(key)
-                && value
-                    .split(',')
-                    .any(|name| self.names.is_defined(name) && self.names.is_guard(name));
+                && value.split(',').any(|name| self.names.is_defined(name) && self.names.is_guard(name));
             may_be_guard(key) && !self.spec.labels.contains_key(*key) && (has_guard_type || names_guard)
         };
         let (page, _) = self.open_page(&[])?;

@@ -7,7 +7,7 @@ use skep_model::data::backup::LOADER_LABEL;
 use skep_model::networking::traffic::ALLOW_FROM_LABEL;
 use skep_model::routing::other_proxy::{OtherProxy, is_label_of_a_proxy};
 use skep_model::routing::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
-use skep_model::services::service::ServiceSpec;
+use skep_model::services::service::{Protocol, ServiceSpec};
 
 use crate::default_rule;
 use crate::settings::Settings;
@@ -101,6 +101,12 @@ pub fn east_west_labels(spec: &ServiceSpec) -> impl Iterator<Item = (String, Str
         .iter()
         .filter(move |(key, _)| key.starts_with(EAST_WEST_LABEL) || (is_on && *key == ALLOW_FROM_LABEL));
     labels.map(|(key, value)| (key.clone(), value.clone()))
+}
+
+/// The port of the service's tasks for a route that names none, if the service publishes any.
+pub fn lowest_published_port(spec: &ServiceSpec) -> Option<u16> {
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    ports.filter(|port| port.protocol == Protocol::Tcp).map(|port| port.target_port).min()
 }
 
 /// The name of the network on which the proxy should reach the service.

@@ -20,6 +20,8 @@ use crate::service::Transport;
 use crate::{Files, Result};
 
 pub const DEFAULT: &str = "default";
+/// The leader sets this when it sees an nginx-proxy with password files, which skep cannot read.
+pub const HTPASSWD: &str = "nginxproxy.htpasswd";
 
 /// Entry points that exist without a setting, with the other names that stack files give them.
 const USUAL_ENTRY_POINTS: [(u16, &[&str]); 2] = [(80, &["web", "http"]), (443, &["websecure", "https", "web-secure"])];
@@ -40,6 +42,8 @@ pub struct Settings {
     pub request_id: bool,
     /// True if requests without the header `traceparent` get one.
     pub trace_context: bool,
+    /// True if any route from nginx-proxy's variables may have had a password, so that none is served.
+    pub(crate) had_htpasswd: bool,
     pub(crate) provider: Provider,
     pub(crate) transports: BTreeMap<String, Arc<Transport>>,
     /// Routers, middlewares and services that the settings define. Labels refer to them as `name@file`.
@@ -166,6 +170,7 @@ impl Settings {
             all.choice(take_over::STAGE, &Stage::NAMES).map(drop),
             all.get("enabled").map(|is_on| self.enabled = is_on),
             all.flag("forwarded").map(|is_on| self.forwarded = is_on),
+            all.flag(HTPASSWD).map(|is_on| self.had_htpasswd = is_on),
             all.flag("requestid").map(|is_on| self.request_id = is_on),
             all.flag("tracecontext").map(|is_on| self.trace_context = is_on),
             access_log.map(|log| self.access_log = log),

@@ -255,6 +255,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Stack.is_down", Needs::of_managers(Format::FIFTH)),
         ("StackService.declared_labels", Needs::of_managers(Format::THIRD)),
         ("StackService.has_no_restart", Needs::of_managers(Format::THIRD)),
+        ("StackService.open_ports", Needs::of_managers(Format::FIFTH)),
         ("StackStatus.has_data_of", Needs::of_managers(Format::THIRD)),
         ("Task.deletion_grace", Needs::of_all(Format(2))),
         ("Task.is_on_probation", Needs::of_managers(Format::THIRD)),

@@ -1,5 +1,5 @@
-//! Translates the Compose key `ports`. By default, a published port is open on every host. If the Compose file limits
-//! the port to certain addresses, the port is open only on those addresses.
+//! Translates the Compose key `ports`. If the Compose file limits a port to certain addresses, the port is open only on
+//! those. Admission control decides whether one without an address is open or private.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -37,6 +37,11 @@ pub(crate) fn publish(input: &Input<'_>, services: &mut [Service<'_>]) -> Result
             }
             None => {}
         }
+        for (port, _) in &mut ports {
+            if port.host_ip.take_if(|address| address.is_unspecified()).is_some() {
+                service.requested.open_ports.insert(port.target_port);
+            }
+        }
         let ports = merge(ports);
         for (port, item) in
             ports.iter().filter(|(port, _)| port.mode == PublishMode::Ingress && port.published_port != 0)
@@ -57,9 +62,8 @@ fn port(input: &Input<'_>, item: &Node, taken: &mut BTreeSet<u16>) -> Result<Por
         let address = scalar(value).trim_matches(['[', ']']).parse::<IpAddr>();
         address.map_err(|_| input.refuse(value, format!("{} is not an IP address", value.shown())))
     });
-    let host_ip =
-        host_ip.transpose()?.map(|address| address.to_canonical()).filter(|address| !address.is_unspecified());
-    let is_on_one_node = host_ip.is_some_and(|address| !address.is_loopback());
+    let host_ip = host_ip.transpose()?.map(|address| address.to_canonical());
+    let is_on_one_node = host_ip.is_some_and(|address| !address.is_loopback() && !address.is_unspecified());
     let is_host_mode = input.choice(item, "mode", &MODES)? == Some(PublishMode::Host) || is_on_one_node;
     let target = u16::try_from(int(item, "target")).ok().filter(|target| *target != 0);
     Ok(PortConfig {

@@ -123,6 +123,7 @@ async fn step(observer: &Observer, notifier: &mut Notifier, outbox: &mut Outbox)
     present.extend(notifier.failing_channels());
     present.extend(skep_monitor::alerts::gaps_in_backups(&view, now()));
     present.extend(skep_monitor::missed_guards::problems(&view));
+    present.extend(skep_monitor::open_ports::problems(&view));
     let leads = observer.leads();
     let before = notifier.firing_at_start(&view);
     let notices = notifier.step(&view, &present, leads, now());

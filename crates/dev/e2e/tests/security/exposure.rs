@@ -7,7 +7,7 @@ use crate::operations::setup::swarm;
 fn the_doctor_names_each_open_door_until_it_is_closed() {
     const SHOP: &str = "
 services:
-  db: {image: skep/whoami, ports: ['15432:5432']}
+  db: {image: skep/whoami, ports: ['0.0.0.0:15432:5432']}
   local: {image: skep/whoami, ports: ['127.0.0.1:6379:6379', '8095:80']}
   agent: {image: skep/whoami, volumes: ['/var/run/docker.sock:/s:ro']}
   vpn: {image: skep/whoami, privileged: true}";

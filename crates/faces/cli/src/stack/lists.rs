@@ -121,11 +121,14 @@ pub(super) async fn tasks(api: &Api, stack: &str, flags: TaskFlags) -> anyhow::R
     let columns = ["ID", "Name", "Node", "State", "Since", "Image", "Error"];
     flags.list.print_values(&columns, task_rows(&detail, tasks, &nodes, flags.all))?;
     // A service may have no task, or be down while its tasks run.
-    for StackMember { short_name, service, .. } in detail.services.iter().filter(|_| flags.list.is_for_people()) {
+    for StackMember { short_name, service, private_ports, .. } in
+        detail.services.iter().filter(|_| flags.list.is_for_people())
+    {
         let health = &service.health;
         if health.tone != Tone::Good && !health.summary.is_empty() {
             to_stderr(&[Line::new(health.tone, &format!("{short_name}: {}. ", health.state), &health.summary)]);
         }
+        to_stderr(&Vec::from_iter(private_ports.iter().map(|sentence| Line::text(sentence))));
     }
     Ok(())
 }

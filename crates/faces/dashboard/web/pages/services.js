@@ -118,7 +118,8 @@ export function ServiceTable({ rows }) {
 
 /**
  * @typedef {{ Findings: Finding[], Risks?: Finding[], Warnings?: string[], Volumes?: string[], Past?: string[],
- *   Automation?: string[], Logged?: string[], Checked?: string[], NotChecked?: string[] }} Explanation
+ *   PrivatePorts?: string[], Automation?: string[], Logged?: string[], Checked?: string[],
+ *   NotChecked?: string[] }} Explanation
  */
 
 /** @type {(title: string, items?: string[]) => unknown} */
@@ -167,6 +168,7 @@ function Service({ service, view }) {
     ${sentences.length > 0 && html`<div class="note ${tone}">${sentences.map((text) => html`<p>${prose(text)}</p>`)}</div>`}
     ${explanation?.Logged && html`<p class="dim">Last errors in the logs:</p><pre>${explanation.Logged.join("\n")}</pre>`}
     ${explanation?.Volumes && html`<p class="dim">${prose(explanation.Volumes.join(" "))}</p>`}
+    ${explanation?.PrivatePorts && html`<p class="dim">${prose(explanation.PrivatePorts.join(" "))}</p>`}
     ${risks.map((risk) => html`<p class="note">${prose(risk)}</p>`)}
     ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${prose(warning)}.</p>`)}
     ${explanation?.Past && html`<div class="dim">${explanation.Past.map((event) => html`<p>${prose(event)}</p>`)}</div>`}

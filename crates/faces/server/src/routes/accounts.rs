@@ -29,10 +29,11 @@ pub(crate) fn routes() -> Vec<Route> {
             .unaudited()
             .body(FORM_BYTES)
             .manual(doc("Creates an account.").takes::<NewAccount>().status(201)),
-        post("/skep/accounts/{name}", Need::Admin, update_account)
-            .unaudited()
-            .body(FORM_BYTES)
-            .manual(doc("Changes an account's role or password. `Consequences` names the tokens that are concerned.").takes::<AccountUpdate>().returns::<Effect>()),
+        post("/skep/accounts/{name}", Need::Admin, update_account).unaudited().body(FORM_BYTES).manual(
+            doc("Changes an account's role or password. `Consequences` names the tokens that are concerned.")
+                .takes::<AccountUpdate>()
+                .returns::<Effect>(),
+        ),
         delete("/skep/accounts/{name}", Need::Admin, remove_account).unaudited().manual(
             doc("Removes an account, and ends its sessions and its tokens.")
                 .query("keepTokens", "With `1`, its tokens stay, and the caller becomes their owner.")
@@ -87,7 +88,8 @@ async fn update_account(
         Some(password) => Some(password::hash(password).await?),
         None => None,
     };
-    let consequences = admission.write(Intent::UpdateAccount { name, role: update.role, password_hash }).await?.warnings;
+    let consequences =
+        admission.write(Intent::UpdateAccount { name, role: update.role, password_hash }).await?.warnings;
     Ok(Json(Effect { consequences, ..Effect::default() }))
 }
 

@@ -36,7 +36,11 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<AutomationRow
     Ok(Json(automation::rows(&state.node().view()?)))
 }
 
-async fn inspect(State(state): State<ServerState>, admission: Admission, Path(id): Path<String>) -> Result<Json<AutomationDetail>> {
+async fn inspect(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Path(id): Path<String>,
+) -> Result<Json<AutomationDetail>> {
     let service = state.node().service_inspect(&id)?;
     let mut detail = automation::detail(&state.node().view()?, &service, now());
     if !admission.caller().role.may_read_logs_of(&service.spec.labels) {

@@ -27,7 +27,9 @@ use crate::state::ServerState;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        get("/containers/json", Need::Read, list).forward(Forward::ToNamedNode).redact(skep_api::redact::foreign_values),
+        get("/containers/json", Need::Read, list)
+            .forward(Forward::ToNamedNode)
+            .redact(skep_api::redact::foreign_values),
         post("/containers/create", Need::Admin, create).body(HOST_JSON_BYTES),
         post("/containers/prune", Need::Admin, prune),
         get("/containers/{id}/json", Need::Read, inspect)

@@ -17,8 +17,8 @@ use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, registry_auth};
 use crate::route::{Forward, Need, Route, delete, get, post};
-use crate::stack_images::ImageCaller;
 use crate::shown::Shown;
+use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -152,7 +152,12 @@ async fn inspect(
     Ok(Json(Shown::new(convert::image::inspect(&image, version), is_in_charge)).into_response())
 }
 
-async fn history(State(state): State<ServerState>, admission: Admission, Path(name): Path<String>, query: Params) -> Result<Response> {
+async fn history(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Path(name): Path<String>,
+    query: Params,
+) -> Result<Response> {
     check_platform(&state, &name, query.all("platform"))?;
     let items = state.images().history(&name)?;
     let is_in_charge = is_in_charge(&admission.caller().role, &state.images().inspect(&name)?.summary);

@@ -99,7 +99,11 @@ async fn list(State(state): State<ServerState>, admission: Admission, query: Par
     Ok(json_array(tasks.into_iter().map(move |task| to_docker(&view, &task, &role))))
 }
 
-async fn inspect(State(state): State<ServerState>, admission: Admission, Path(id): Path<String>) -> Result<Json<Shown<Task>>> {
+async fn inspect(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Path(id): Path<String>,
+) -> Result<Json<Shown<Task>>> {
     let task = state.node().task_inspect(&id)?;
     let view = state.node().view()?;
     Ok(Json(to_docker(&view, &task, &admission.caller().role)))

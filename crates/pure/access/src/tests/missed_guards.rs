@@ -71,3 +71,15 @@ fn a_password_is_not_in_use_because_its_namesake_in_another_stack_is() {
     let text = refusal(swarm.deploy(ADMIN, web("two", |spec| label(spec, &MISSED[..2]))));
     assert!(text.contains("no route uses the middleware login"), "{text}");
 }
+
+#[test]
+fn a_domain_is_taken_over_only_with_a_protection() {
+    let mut swarm = Swarm::new();
+    swarm.deploy(ADMIN, guarded_site("one", Some("ada"))).unwrap();
+    let taking = [("skep.http", "one.test"), ("skep.domains.take-from", "one")];
+    let text = refusal(swarm.deploy(ADMIN, web("two", |spec| label(spec, &taking))));
+    assert!(text.contains("would take the domains of one_web without their password"), "{text}");
+    let mut guarded = guarded_site("two", Some("bob"));
+    label(&mut guarded, &taking);
+    swarm.deploy(ADMIN, guarded).unwrap();
+}

@@ -236,6 +236,18 @@ fn a_service_that_names_its_clients_is_protected_on_every_network() {
 }
 
 #[test]
+fn no_task_reaches_a_private_port_by_the_ingress_network() {
+    let mut set = set();
+    let web = Arc::make_mut(set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap());
+    web.ports[0].host_ip = Some(address("127.0.0.1").into());
+    let plan = plan(&set, &"n1".parse().unwrap(), 4789);
+    let guards = |network: &str| &plan.overlays[&network.parse::<NetworkId>().unwrap()].guards;
+    let hosts = [address("10.0.0.1"), address("10.0.0.2")].into();
+    assert_eq!(Vec::from_iter(guards("ing").iter().map(|guard| &guard.clients)), [&hosts]);
+    assert_eq!(*guards("back"), []);
+}
+
+#[test]
 fn the_same_set_gives_the_same_plan() {
     assert_eq!(of("n1"), of("n1"));
 }

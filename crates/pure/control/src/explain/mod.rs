@@ -57,6 +57,7 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
     about.restarts_in_place(&mut explanation);
     explanation.risks.extend(about.replaced_files());
     explanation.warnings.extend(about.missed_migrations());
+    explanation.private_ports = skep_access::protected_ports::PortJudge::of(view).private(&service.spec);
     explanation.add(routes::findings(view, service));
     explanation.automation.extend(service.spec.workload.as_deref().map(workloads::owner));
     automation::add(view, service, now, &mut explanation);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
-use skep_model::kubernetes::route_set::{FOR_ISSUER, Entrance, EntranceProtocol, HostMatch, HostRoute, RouteSet};
+use skep_model::kubernetes::route_set::{Entrance, EntranceProtocol, FOR_ISSUER, HostMatch, HostRoute, RouteSet};
 use skep_store::View;
 
 use super::admission::{self, Budget};

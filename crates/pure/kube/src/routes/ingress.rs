@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::Timestamp;
-use skep_model::kubernetes::route_set::{FOR_ISSUER, 
-    Entrance, EntranceProtocol, HostMatch, HostRoute, PathMatch, RouteBackend, RouteFilter, RouteSet, RouteShare,
-    UrlEdit,
+use skep_model::kubernetes::route_set::{
+    Entrance, EntranceProtocol, FOR_ISSUER, HostMatch, HostRoute, PathMatch, RouteBackend, RouteFilter, RouteSet,
+    RouteShare, UrlEdit,
 };
 use skep_routes::rule::covers;
 use skep_store::View;

@@ -7,9 +7,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Labels, STACK_LABEL, Timestamp};
 use crate::deploys::validate;
 use crate::error::{Invalid, invalid};
+use crate::{Labels, STACK_LABEL, Timestamp};
 
 /// Its text is `read-only`, `operator:STACK,STACK` or `admin`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,7 +49,9 @@ impl Role {
     pub fn within(&self, limit: &Self) -> Option<Self> {
         match (self, limit) {
             (only, Self::Admin) | (Self::Admin, only) => Some(only.clone()),
-            (Self::Operator(own), Self::Operator(allowed)) if !own.is_disjoint(allowed) => Some(Self::Operator(own & allowed)),
+            (Self::Operator(own), Self::Operator(allowed)) if !own.is_disjoint(allowed) => {
+                Some(Self::Operator(own & allowed))
+            }
             (Self::ReadOnly, Self::ReadOnly) => Some(Self::ReadOnly),
             _ => None,
         }

@@ -22,6 +22,9 @@ pub struct Explanation {
     /// The homes of its volumes, in sentences.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// Its private ports, in sentences.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub private_ports: Vec<String>,
     /// The state and the last decision of each feature of its automation, in sentences.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub automation: Vec<String>,

@@ -71,6 +71,7 @@ impl Parts<'_> {
             id: service.id.to_string(),
             routes: super::sites::routes(self.routes, &service.spec.name),
             ports: ports(self.view, service),
+            private_ports: skep_access::protected_ports::PortJudge::of(view).private(&service.spec),
             nodes: Vec::from_iter(nodes),
             lost_tasks: lost.map(|task| task.id.to_string()).collect(),
             ..self.declared(&service.spec, row)

@@ -29,7 +29,7 @@ use self::names::{Key, Kind};
 use crate::config::{Config, EntryPoint, Problem, ProblemKind};
 use crate::middleware::Middleware;
 use crate::options::Options;
-use crate::settings::{Listen, Settings};
+use crate::settings::{HTPASSWD, Listen, Settings};
 use crate::{Files, Result, dialect, selection};
 
 /// Limit of chains and services that refer to each other in a row. It also ends circles.
@@ -144,6 +144,14 @@ impl<'a> Compiler<'a> {
         self.define(None, self.settings.definitions.clone());
         let mut east_west = Vec::new();
         for &service in self.routed {
+            if self.settings.had_htpasswd && service.labels.keys().any(|key| key.starts_with("VIRTUAL_HOST")) {
+                let problem = format!(
+                    "nginx-proxy has had passwords in htpasswd files, and skep cannot tell for which sites. Give those \
+                     sites skep.http and a basicAuth middleware, and then run `skep settings set proxy.{HTPASSWD}=false`"
+                );
+                self.report(Some(service), [problem]);
+                continue;
+            }
             let mut labels = Options::new(&service.labels);
             let (traefik, translated, problems) = dialect::translate(service, &mut labels);
             east_west.extend(Some((service, labels.section("skep"))).filter(|(_, own)| !own.is_empty()));

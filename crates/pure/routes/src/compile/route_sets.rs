@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::kubernetes::route_set::{
-    BackendProtocol, FOR_ISSUER, Entrance, EntranceProtocol, HostMatch, HostRoute, PathMatch, RouteShare, ValueMatch,
+    BackendProtocol, Entrance, EntranceProtocol, FOR_ISSUER, HostMatch, HostRoute, PathMatch, RouteShare, ValueMatch,
 };
 use skep_model::routing::certificate::LOCAL_ISSUER;
 use skep_model::routing::proxy::RoutedService;
@@ -44,7 +44,8 @@ impl<'a> Compiler<'a> {
             && ![DEFAULT, LOCAL_ISSUER].contains(&issuer)
             && !self.settings.resolvers.contains_key(issuer)
         {
-            let problem = format!("{host} gets no certificate until the issuer {issuer} exists; create it with kubectl");
+            let problem =
+                format!("{host} gets no certificate until the issuer {issuer} exists; create it with kubectl");
             self.warn(Some(owner), problem);
             return;
         }

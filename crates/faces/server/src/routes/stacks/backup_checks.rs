@@ -27,7 +27,11 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn inspect(State(state): State<ServerState>, admission: Admission, Path(stack): Path<String>) -> Result<Json<BackupCheckRow>> {
+async fn inspect(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Path(stack): Path<String>,
+) -> Result<Json<BackupCheckRow>> {
     let (mut row, task) = check(&state.node().view()?, &stack, now());
     if !admission.caller().role.may_read_logs(&stack) {
         row.output.clear();

@@ -55,7 +55,12 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn watch(State(state): State<ServerState>, admission: Admission, Path(name): Path<String>, query: Params) -> Result<Response> {
+async fn watch(
+    State(state): State<ServerState>,
+    admission: Admission,
+    Path(name): Path<String>,
+    query: Params,
+) -> Result<Response> {
     let mut view = state.node().view()?;
     let lowest = query.number("revision")?.unwrap_or(1);
     // Clients give up after a 404, so it must not come from a manager that has not heard of the revision yet.

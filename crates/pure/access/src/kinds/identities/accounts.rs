@@ -46,7 +46,9 @@ pub(crate) fn update(
     lockout::check_account(request, name, Some(role))?;
     let consequences = leavers::after_new_role(request, name, &present.role, role);
     let action = if password_hash.is_some() { "account.password" } else { "account.update" };
-    Ok(request.admit_as(action, format!("{name} ({role})"), vec![request.view.put(Resource::new(name, account))]).warning(consequences))
+    Ok(request
+        .admit_as(action, format!("{name} ({role})"), vec![request.view.put(Resource::new(name, account))])
+        .warning(consequences))
 }
 
 /// Also ends the account's sessions, which may be on the lost device.

@@ -80,6 +80,7 @@ pub(super) fn content(
                 declared_replicas,
                 has_no_restart: service.has_no_restart,
                 declared_labels: BTreeMap::new(),
+                open_ports: service.open_ports.clone(),
             })
         });
         content.services.insert(name.clone(), entry.map_err(|denied| denied.about("service", name))?);

@@ -15,8 +15,8 @@ use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::Uploads;
 use super::{
-    assembly, chores, clashes, commits, data, kept_labels, keys, major_versions, order, previews, projects, selection,
-    specs, steps, stopped, variables,
+    assembly, chores, clashes, commits, data, kept_labels, keys, major_versions, order, previews, private_ports,
+    projects, selection, specs, steps, stopped, variables,
 };
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -73,6 +73,10 @@ fn admit(request: &Request<'_>, deployment: &Deployment, beside: Vec<Change>) ->
         let mounts = || content.services.values().flat_map(|entry| entry.spec.task.mounts());
         effects.imports.retain(|import| mounts().any(|mount| mount.source == import.volume));
     }
+    if !changes_variables {
+        private_ports::check(&present, &content, &chosen)?;
+    }
+    private_ports::leave_out_purposes(&present, &mut content);
     clashes::check(request, &present, &content)?;
     super::writers::check(request.view, &present, &content)?;
     let mut scheduled = content.services.iter().filter(|(_, entry)| request.view.is_scheduled(&entry.spec));
@@ -174,6 +178,9 @@ fn assemble<'a>(
     order::choose(requested, &mut content);
     for (name, entry) in &mut content.services {
         uploads.warnings.extend(base.services.get(name).into_iter().flat_map(|old| kept_labels::keep(old, entry)));
+    }
+    effects.remarks.extend(private_ports::close(present, &mut content));
+    for (name, entry) in &mut content.services {
         let admitted =
             specs::admit(&on_uploaded, present, base.services.get(name).filter(|_| !scaled.contains(name)), entry);
         if let Err(denied) = admitted {

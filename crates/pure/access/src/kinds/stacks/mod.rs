@@ -31,6 +31,7 @@ pub(crate) mod one_off;
 mod order;
 pub(crate) mod present;
 pub(crate) mod previews;
+mod private_ports;
 mod projects;
 pub(crate) mod removal;
 mod reruns;

@@ -184,6 +184,15 @@ impl<'a> Present<'a> {
             entries.first().is_some_and(|entry| entry.has_no_restart && entry.spec.task.restart == spec.task.restart);
         let is_recorded = self.view.format() >= Format::THIRD;
         let declared_labels = if is_recorded { super::kept_labels::of_live(spec, entries) } else { BTreeMap::new() };
-        StackService { spec: spec.clone(), gates, declared_image, declared_replicas, has_no_restart, declared_labels }
+        let open_ports = entries.first().map(|entry| entry.open_ports.clone()).unwrap_or_default();
+        StackService {
+            spec: spec.clone(),
+            gates,
+            declared_image,
+            declared_replicas,
+            has_no_restart,
+            declared_labels,
+            open_ports,
+        }
     }
 }

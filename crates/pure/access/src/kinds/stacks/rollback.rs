@@ -17,7 +17,7 @@ use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::rollback_target::default_rollback;
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{assembly, clashes, data, keys, merge, specs, steps, stopped, with_data};
+use super::{assembly, clashes, data, keys, merge, private_ports, specs, steps, stopped, with_data};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{Deployment, StackRollback};
@@ -62,6 +62,8 @@ pub(crate) fn roll_back(request: &Request<'_>, requested: &StackRollback) -> Res
         let names = Vec::from_iter(std::collections::BTreeSet::from_iter(given_up.iter().cloned())).join(", ");
         effects.changes.push(format!("These return to their old values: {names}."));
     }
+    effects.remarks.extend(private_ports::close(&present, &mut content));
+    private_ports::leave_out_purposes(&present, &mut content);
     let after = uploads.view_after()?;
     let on_uploaded = Request { view: &after, ..*request };
 

@@ -110,6 +110,7 @@ pub(crate) fn update(
     rollback_choice::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
     // Docker's API has no place for news but the warnings.
+    pitfalls.extend(crate::protected_ports::close_in_update(request.view, &mut spec, present));
     pitfalls.extend(automation::next_runs(request.view, &spec, request.facts.now));
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
     pitfalls.extend(crate::kinds::recovery::protections::warn_of_new_image(request.view, service, &spec));

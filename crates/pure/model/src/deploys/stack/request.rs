@@ -69,6 +69,8 @@ pub struct ServiceRequest {
     pub has_no_restart: bool,
     /// The file chose the order of rollbacks. Otherwise it is that of updates.
     pub has_own_rollback_order: bool,
+    /// See [`super::StackService::open_ports`].
+    pub open_ports: std::collections::BTreeSet<u16>,
     /// Names of secrets, each with its place in the container.
     pub secrets: Vec<(String, FileTarget)>,
     pub configs: Vec<(String, FileTarget)>,

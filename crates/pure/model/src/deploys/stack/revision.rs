@@ -151,6 +151,9 @@ pub struct StackService {
     /// that stays.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub declared_labels: BTreeMap<String, Option<String>>,
+    /// The tasks' ports that the file publishes at `0.0.0.0` or `::`. These stay open, whatever they lead to.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub open_ports: BTreeSet<u16>,
 }
 
 /// A dependency that must be met before a service's spec is written. It has no effect between deploys.

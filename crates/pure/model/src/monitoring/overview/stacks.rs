@@ -166,6 +166,8 @@ pub struct StackMember {
     pub routes: Vec<RouteRow>,
     /// Published ports, such as `*:8080->80/tcp`.
     pub ports: Vec<String>,
+    /// Sentences on those of the ports that are private, because they lead to a data server or bypass a password.
+    pub private_ports: Vec<String>,
     pub networks: Vec<String>,
     pub mounts: Vec<MountRow>,
     pub secrets: Vec<String>,
