@@ -56,6 +56,10 @@ fn each_role_is_answered_as_the_table_says() {
         {
             let answer = status(&socket, &token, method, &path(row[0]));
             let is_right = match role == "admin" || row[columns.clone()].iter().any(|cell| cell.contains(method)) {
+                // An operator reads only the logs of the role's stacks.
+                true if role.starts_with("operator") && row[0].ends_with("{id}/logs") => {
+                    matches!(answer, Some(403 | 404))
+                }
                 true => !matches!(answer, Some(401 | 403)),
                 // The last word of these is taken for a name.
                 false

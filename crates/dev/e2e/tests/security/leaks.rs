@@ -1,5 +1,6 @@
 //! Tests that secrets do not leak. The test stores secrets in every possible way, and makes the services that use the
-//! secrets fail. Then it searches everything that a role other than admin can read.
+//! secrets fail. Then it searches everything that a role other than admin can read. Ordinary variables have the same
+//! mark, and a log has one of its own, which only `read-only` may find.
 //!
 //! The search covers the API routes in `routes.txt`, and the routes that Kubernetes API discovery lists. A unit test
 //! keeps `routes.txt` complete.
@@ -20,8 +21,14 @@ services:
     <<: *box
     command: [sh, -c, 'exec sh -c "sleep 1d; true" --password=$$(cat /run/secrets/file)']
     volumes: ['./conf:/c:ro', 'data:/d']
-  built: {build: {context: ., secrets: [file]}, command: sleep 1d}
-  crash: {<<: *box, command: 'false', restart: always}
+  built: {build: {context: ., secrets: [file], args: [COLOUR]}, command: sleep 1d}
+  plain:
+    <<: *box
+    command: [sh, -c, 'echo error Planted$${LOG}; sleep 1d', $COLOUR]
+    environment: [COLOUR, LOG=Log]
+    healthcheck: {test: 'test $COLOUR', interval: 1s}
+    configs: [colour]
+  crash: {<<: *box, command: [sh, -c, 'echo error Planted$${LOG}; false'], environment: [LOG=Log], restart: always}
   sick:
     <<: *box
     command: sleep 1d
@@ -34,6 +41,7 @@ services:
     labels: {skep.backup.hook: 'cat /run/secrets/file >&2; false'}
   typo: {<<: *box, command: /run/secrets/file, restart: always}
 volumes: {data: , rows: }
+configs: {colour: {content: $COLOUR}}
 secrets: {file: {file: key}, variable: {environment: KEY}}"#;
 
 /// Settings of a pod's container that has the Secret `key` as the variable `KEY`.
@@ -50,10 +58,10 @@ const PODS: [(&str, &str); 7] = [
 /// Each line is run by itself. Those with `!` are refused.
 const PLANTING: &str = r#"
 skep proxy set $ACME.caserver=http://$DEAD $ACME.eab.kid=a $ACME.eab.hmacencoded=$M $ACME.dnschallenge.hook=http://$DEAD/$M
-cd bank; echo $M-file >key; echo $M-conf >conf; echo KEY=$M-variable >.env; skep deploy -d
+cd bank; echo $M-file >key; echo $M-conf >conf; printf "KEY=$M-variable\nCOLOUR=$M-plain\n" >.env; skep deploy -d
 cd bank; echo $M-other >key; skep deploy -d
 skep env set -p later --secret KEY=$M-kept; skep preview enable -p bank --domain try.test
-cd bank; skep env set --preview all --secret KEY=$M-preview; skep deploy -d --preview a db
+cd bank; skep env set --preview all --secret KEY=$M-preview COLOUR=$M-red; skep deploy -d --preview a db
 echo $M-plain | docker secret create plain -
 echo "{{ $M }}" | docker secret create --template-driver golang template -
 echo '{{ secret "plain" | secret }}' | docker config create --template-driver golang template -
@@ -73,6 +81,8 @@ echo $M-git >git; ! timeout 3 $SKEP deploy -p git --git http://$DEAD/a --git-cre
 kubectl create secret generic key --from-literal=KEY=$M-pod --from-literal=UP=../$M --from-literal=auth=$M --save-config
 kubectl create secret generic tls --type kubernetes.io/tls --from-literal=tls.crt=$M --from-literal=tls.key=$M
 kubectl create secret docker-registry pull --docker-server $DEAD --docker-username u --docker-password $M
+kubectl create configmap colours --from-literal=COLOUR=$M-map --save-config
+kubectl run plain --image busybox --image-pull-policy Never --save-config --env COLOUR=$M --env LOG=Log -- sh -c 'echo Planted$LOG; sleep 1d' $M
 kubectl run pull --image $DEAD/private --overrides '{"spec": {"imagePullSecrets": [{"name": "pull"}]}}'
 kubectl create ingress door --rule 'pod.test/*=web:80,tls=tls' $NGINX/auth-type=basic $NGINX/auth-secret=key
 "#;
@@ -82,8 +92,10 @@ fn plant(cluster: &Cluster, inbox: &Inbox) {
         NGINX=--annotation=nginx.ingress.kubernetes.io";
     let url = format!("http://$MACHINE:{}", inbox.port);
     cluster.sh(&format!("{ACCOUNT}; skep settings set alerts.delay=1s alerts.webhook={url} alerts.discord={url}")).ok();
-    Project::new(cluster, "bank", BANK)
-        .write("Dockerfile", "FROM busybox\nRUN --mount=type=secret,id=file wc /run/secrets/file");
+    Project::new(cluster, "bank", BANK).write(
+        "Dockerfile",
+        "FROM busybox\nARG COLOUR\nENV COLOUR=$COLOUR\nRUN --mount=type=secret,id=file wc /run/secrets/file",
+    );
     for line in PLANTING.lines() {
         cluster.sh(&format!("{VARIABLES} CREATE='{CREATE}'; {line}")).ok();
     }
@@ -135,7 +147,7 @@ const READING: &str = "set +e; socket=${DOCKER_HOST#unix://}
         --oauth2-bearer $(skep token create $NAME --role $ROLE)
     skep kubeconfig --role $ROLE >$NAME; export KUBECONFIG=$NAME; exec >seen/$NAME-kubernetes 2>&1
     for kind in $(kubectl api-resources --verbs list -o name); do kubectl get -A -o json $kind; done
-    kubectl describe -n default pods
+    kubectl describe -n default pods; timeout 2 kubectl get -A -o json --watch pods
     for pod in $(kubectl get -n default pods -o name); do kubectl logs -n default $pod; done";
 
 #[test]
@@ -163,6 +175,14 @@ fn no_lesser_role_log_or_alert_has_a_planted_secret() {
     let names = "$(docker ps -aqf name=bank_sick) $(docker service ps -q bank_sick)";
     let seen = cluster.sh(&format!("{as_operator}; for name in {names}; do get $name; done")).ok();
     assert!(seen.contains("PlantedSecret") && seen.contains("No such container"), "{seen}");
+    let own = "socket=${DOCKER_HOST#unix://}; token=$(skep token create reader --role operator:bank)
+        get() { curl -s --unix-socket ${socket%/*}/skep/readonly.sock --oauth2-bearer $token http://d/$1; }";
+    cluster
+        .sh(&format!(
+            "{own}; get services/bank_plain | grep -q COLOUR=Planted; get skep/logs | grep -q PlantedLog
+        get containers/bank_plain.1/logs?stdout=1 | grep -qa PlantedLog"
+        ))
+        .ok();
 
     cluster.sh("mkdir seen").ok();
     let paths = docker_paths(&cluster);
@@ -183,4 +203,9 @@ fn no_lesser_role_log_or_alert_has_a_planted_secret() {
     cluster.sh("cd seen; grep -q 'not found in' viewer_tasks*; grep -q 'not found in' viewer-kube*; grep -q Processes stranger_*").ok();
     let found = cluster.sh(&format!("{SEARCH} seen")).stdout;
     assert!(found.is_empty(), "{found}");
+    let with_log = cluster.sh("cd seen; grep -la PlantedLog *").ok();
+    for source in ["_containers_", "_services_", "_tasks_", "_skep_logs", "_skep_timeline", "-kubernetes"] {
+        assert!(with_log.contains(&format!("viewer{source}")), "{source}: {with_log}");
+    }
+    assert!(!with_log.contains("stranger"), "{with_log}");
 }
