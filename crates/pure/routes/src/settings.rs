@@ -157,7 +157,7 @@ impl Settings {
         Self { definitions: all, problems, ..settings }
     }
 
-    fn read_switches(&mut self, all: &mut Options) -> [Result<()>; 7] {
+    fn read_switches(&mut self, all: &mut Options) -> [Result<()>; 8] {
         let access_log = all.switched("accesslog", |log| {
             let is_json = log.choice("format", &[("common", false), ("json", true)])? == Some(true);
             Ok(AccessLog { is_json, path: log.text("filepath"), selection: Selection::read(log)? })
