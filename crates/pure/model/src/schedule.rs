@@ -58,6 +58,17 @@ impl Schedule {
         rule(&self.0).ok()?.next_after(moment.0.div_euclid(NANOS_PER_SECOND)).map(Timestamp::from_secs)
     }
 
+    /// Estimates the longest time without a due time, or returns `None` if the schedule is never due. It examines the
+    /// next due times, and each day of a year, since `* * 1 1 *` is due every minute on one day.
+    pub fn longest_pause(&self, now: Timestamp) -> Option<Duration> {
+        const DUE_TIMES: usize = 64;
+        const DAYS: u32 = 366;
+        let due_times = std::iter::successors(Some(self.next_after(now)?), |due| self.next_after(*due));
+        let days = (0..DAYS).map(|day| now.plus(Duration::from_hours(24) * day));
+        let pause_after = |moment: Timestamp| Some(self.next_after(moment)?.since(moment));
+        due_times.take(DUE_TIMES).chain(days).filter_map(pause_after).max()
+    }
+
     /// The latest due time after `after` and up to `now`. It bisects, so a long outage costs no more than a short one.
     pub fn latest_between(&self, after: Timestamp, now: Timestamp) -> Option<Timestamp> {
         let rule = rule(&self.0).ok()?;

@@ -153,7 +153,6 @@ fn an_operators_backups_and_labels_reach_no_other_stack() {
     forbidden(swarm.ask(SHOP, &back_up(&[SWARM_STATE])));
     forbidden(swarm.ask(SHOP, &Intent::BackUp(Selection::Stack("bank".into()))));
     forbidden(swarm.ask("read-only", &back_up(&[DATA])));
-    swarm.update(SHOP, "shop_web", keep_less).unwrap();
     let blog = web("blog", |spec| {
         keep_less(spec);
         add_mount(spec, "blog_data");

@@ -27,6 +27,7 @@ mod transfers;
 mod two_copies;
 mod versions;
 mod volumes;
+mod weaker_backups;
 
 use std::collections::BTreeMap;
 

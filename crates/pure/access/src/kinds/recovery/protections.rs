@@ -44,7 +44,8 @@ pub(crate) fn set(request: &Request<'_>, requested: &ProtectionRequest) -> Resul
         labels.extend((value != "default" || key == STANDBY_LABEL).then(|| (key.to_owned(), value.clone())));
     }
     let asked = Policy::of(&labels, &Labels::new()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
-    let mut policy = view.protection(name).or(plain.as_ref().map(|copy| &copy.policy)).cloned().unwrap_or_default();
+    let before = view.protection(name).or(plain.as_ref().map(|copy| &copy.policy)).cloned().unwrap_or_default();
+    let mut policy = before.clone();
     if !requested.schedule.is_empty() {
         policy.schedule = asked.schedule;
         policy.off = asked.is_off.then_some(Off::UntilScheduled);
@@ -55,6 +56,10 @@ pub(crate) fn set(request: &Request<'_>, requested: &ProtectionRequest) -> Resul
     if !requested.standby.is_empty() {
         policy.standby = asked.standby;
         policy.promote_within = None;
+    }
+    let target = view.backup_target(TargetSlot::First).map(|stored| stored.spec);
+    if let Some(loss) = before.loss_in(&policy, target, request.facts.now) {
+        request.authorize(|_| Err(format!("only an admin may weaken backups, and by this policy {name} {loss}")))?;
     }
     let sentence = describe(view, name, &policy);
     let change = if plain.is_some() { view.put(Resource::new(name, policy)) } else { view.protect(name, policy) };

@@ -61,19 +61,26 @@ impl Protection {
 
     /// Says what a volume loses if `later` replaces this policy, or returns `None` if that protects as well.
     pub fn loss_in(&self, later: &Self, target: Option<&BackupTarget>, now: Timestamp) -> Option<&'static str> {
-        let period = |policy: &Self| {
-            let schedule = policy.schedule_with(target?.schedule.as_ref())?;
-            let next = schedule.next_after(now)?;
-            Some(schedule.next_after(next)?.since(next))
-        };
-        let retention = |policy: &Self| policy.retention.or(Some(target?.retention)).filter(|_| period(self).is_some());
-        match (period(self), period(later), retention(self).zip(retention(later))) {
-            (Some(_), None, _) => Some("gets no more backups"),
-            (Some(before), Some(after), _) if after > before => Some("gets fewer backups"),
-            (Some(_), ..) if !later.excluded.is_subset(&self.excluded) => Some("gets fewer of its files backed up"),
-            (.., Some((before, after))) if before.or_more(after) != after => Some("keeps fewer snapshots"),
-            _ => (self.standby.is_some() && later.standby.is_none()).then_some("loses its standby"),
+        let schedule = |policy: &Self| policy.schedule_with(target?.schedule.as_ref());
+        let (schedule_before, schedule_after) = (schedule(self), schedule(later));
+        if schedule_before != schedule_after {
+            match [schedule_before, schedule_after].map(|schedule| schedule?.longest_pause(now)) {
+                [Some(_), None] => return Some("gets no more backups"),
+                [Some(before), Some(after)] if after > before => return Some("gets fewer backups"),
+                _ => {}
+            }
         }
+        // A backup that is taken by hand follows the exclusions and the retention too.
+        if let Some(target) = target {
+            let [before, after] = [self, later].map(|policy| policy.retention.unwrap_or(target.retention));
+            if !later.excluded.is_subset(&self.excluded) {
+                return Some("gets fewer of its files backed up");
+            }
+            if before.or_more(after) != after {
+                return Some("keeps fewer snapshots");
+            }
+        }
+        (self.standby.is_some() && later.standby.is_none()).then_some("loses its standby")
     }
 
     /// The policy of a copy under another name. It belongs to the data, except that an exemption ends with its use.

@@ -6,7 +6,7 @@
 //! | Would a second server, or another stack, write to the same data? | [`writers`], [`owners`] |
 //! | Would a path in a container no longer lead to its data? | [`readers`] |
 //! | Would a database's files get a server that is not made for them? | [`servers`] |
-//! | Would the backup policy of a volume get weaker? | [`protection`] |
+//! | Would the backup policy of a volume get weaker? | [`protection`], [`weaker_backups`] |
 //! | Would an environment variable lose its value? | [`variables`] |
 //!
 //! A write is refused only if it makes something worse, so a user can always repair a bad state.
@@ -21,6 +21,7 @@ mod protection;
 mod readers;
 mod servers;
 mod variables;
+mod weaker_backups;
 mod writers;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ pub(crate) fn enforce(request: &Request<'_>, intent: &Intent, mut admitted: Admi
         owners::check(&comparison, spec, &mut findings);
         readers::check(request, &comparison, spec, &mut findings)?;
         servers::check(request, &comparison, spec, &mut findings)?;
+        weaker_backups::check(request, &comparison, spec)?;
         protection::check(request, &comparison, spec, &mut findings);
         inherited.extend(protection::hand_over(request, &comparison, spec, &mut findings));
         // The lost variables are the cause of the empty passwords, and one consent is enough.

@@ -45,7 +45,7 @@ pub(super) fn check(request: &Request<'_>, swarm: &Comparison<'_>, spec: &Servic
     }
 }
 
-fn written_by(view: &View, spec: &ServiceSpec) -> Vec<HomedMount> {
+pub(super) fn written_by(view: &View, spec: &ServiceSpec) -> Vec<HomedMount> {
     let id = view.service_named(&spec.name).map_or_else(|| ServiceId::from_bits(0), |service| service.id.clone());
     written_mounts(view, &Service::new(id, spec.clone()))
 }
