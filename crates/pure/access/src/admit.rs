@@ -59,8 +59,11 @@ use crate::request::Request;
 pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Result<Admitted, Denied> {
     let role = match intent {
         Intent::WriteObjects(write) => objects::authorize(view, caller, write)?,
-        Intent::Deploy(deployment) if caller.role != Role::Admin => {
-            let [_, role] = git::roles_of_commit(view, &deployment.requested.name, &caller.role);
+        Intent::Deploy(deployment) if deployment.is_followed || caller.role != Role::Admin => {
+            let stack = &deployment.requested.name;
+            let own =
+                if deployment.is_followed { git::role_of_push(view, stack, &caller.role) } else { caller.role.clone() };
+            let [_, role] = git::roles_of_commit(view, stack, &own);
             role
         }
         _ => caller.role.clone(),

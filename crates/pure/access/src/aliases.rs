@@ -6,16 +6,19 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
+use skep_model::deploys::stack::git::GitSource;
 use skep_model::services::service::ServiceSpec;
 use skep_store::View;
 
 use crate::kinds::identities::accounts::has_operator;
 
 /// Returns the aliases that an operator may have chosen: those on the networks of stacks that have an operator, if the
-/// service's own stack has one. An alias on any other network needs an admin. A preview counts as having one.
+/// service's own stack has one. An alias on any other network needs an admin. A preview counts as having one, and
+/// so does a stack that follows a branch.
 pub fn private_aliases(view: &View, spec: &ServiceSpec) -> BTreeSet<String> {
     let is_operated = |stack: Option<&String>| {
-        stack.is_some_and(|stack| has_operator(view, stack) || view.as_preview(stack).is_some())
+        let takes_pushes = |stack: &str| view.as_preview(stack).is_some() || view.get::<GitSource>(stack).is_some();
+        stack.is_some_and(|stack| has_operator(view, stack) || takes_pushes(stack))
     };
     if !is_operated(spec.labels.get(STACK_LABEL)) {
         return BTreeSet::new();

@@ -279,7 +279,7 @@ pub struct Deployment {
     pub scale: BTreeMap<String, u64>,
     /// Set if no revision is made: one service of the request runs once.
     pub run: Option<RunRequest>,
-    /// True for a new commit of a followed branch. No person sees its plan.
+    /// True for a new commit of a followed branch. No person sees its plan, and it has an operator's rights.
     pub is_followed: bool,
     /// Whether the release is tried on a sealed copy first. With `None`, the labels of the services decide.
     pub tries: Option<bool>,

@@ -15,6 +15,7 @@ use skep_model::admin::access::{Account, Token};
 use skep_model::admin::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
 use skep_model::data::backup::LOADER_LABEL;
 use skep_model::deploys::stack::chores::ServiceStop;
+use skep_model::deploys::stack::git::GitSource;
 use skep_model::deploys::stack::previews::Preview;
 use skep_model::kubernetes::calls::{CallRule, ProxiedPod};
 use skep_model::monitoring::verdict::SiteVerdict;
@@ -115,6 +116,7 @@ impl Routing {
             || event.is_about::<settings::Settings>()
             || event.is_about::<Account>()
             || event.is_about::<Token>()
+            || event.is_about::<GitSource>()
             || event.is_about::<CallRule>()
             || event.is_about::<ServiceStop>()
             || event.is_about::<Preview>()

@@ -10,6 +10,7 @@ mod faults;
 mod keys;
 mod lives;
 mod owner;
+mod pushes;
 mod releases;
 mod sealed_copies;
 mod stacks;

@@ -229,6 +229,9 @@ impl Swarm {
                         facts.images.insert(query, Ok(found));
                     }
                 }
+                Err(Denied::Lacks(FactRequest::FindImagesOnNodes(queries))) => {
+                    facts.images_on_nodes.extend(queries.into_iter().map(|query| (query.image, Default::default())));
+                }
                 Err(Denied::Lacks(FactRequest::FindMeanings(queries))) => {
                     facts.meanings.extend(queries.into_iter().map(|query| (query.image, Meaning::Unknown)));
                 }

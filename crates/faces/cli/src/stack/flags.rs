@@ -116,7 +116,7 @@ impl LeaveFlag {
 
 #[derive(Args, Default)]
 pub(super) struct FollowFlags {
-    /// Deploy every new commit of the branch from now on, in your role; prints the webhook and its secret once
+    /// Deploy every new commit of the branch as the stack's operator; prints the webhook and its secret once
     #[arg(long, requires = "git", conflicts_with_all = ["services", "preview"], help_heading = GIT)]
     pub(super) watch: bool,
     /// Time between two looks at the branch [default: 1m]

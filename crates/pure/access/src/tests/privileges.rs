@@ -2,6 +2,8 @@
 
 use skep_model::containers::container::{DeviceMapping, DeviceRequest, Ulimit};
 use skep_model::data::volume_owner::CONFINED_LABEL;
+use skep_model::deploys::stack::git::{DEFAULT_INTERVAL, GitIdentity, GitSource};
+use skep_model::resource::Resource;
 use skep_model::services::extras::Extras;
 use skep_model::services::service::{EndpointSpec, Mode, PortConfig};
 use skep_model::services::task::{LogDriver, Placement, Privileges, Seccomp, VolumeOptions};
@@ -211,5 +213,20 @@ fn only_an_alias_that_an_operator_can_choose_is_kept_from_other_stacks() {
             &Intent::CreateToken { name: "ci".into(), role, digest: String::new(), life: None, made_by: String::new() },
         )
         .unwrap();
+    assert_eq!(Vec::from_iter(crate::private_aliases(swarm.view(), &spec)), ["own"]);
+}
+
+#[test]
+fn an_alias_that_a_push_can_choose_is_kept_from_other_stacks() {
+    let mut swarm = Swarm::new();
+    let source = GitSource {
+        requested: Default::default(),
+        interval: DEFAULT_INTERVAL,
+        identity: GitIdentity::Owner,
+        webhook_secret: Default::default(),
+        waits_for_ci: false,
+    };
+    swarm.change(swarm.view().put(Resource::new("shop", source)));
+    let spec = web("shop", |spec| attach(spec, "shop_net").aliases.push("own".into()));
     assert_eq!(Vec::from_iter(crate::private_aliases(swarm.view(), &spec)), ["own"]);
 }

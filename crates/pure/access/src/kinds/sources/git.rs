@@ -155,6 +155,12 @@ fn check_is_no_preview(view: &View, stack: &str) -> Result<()> {
     }
 }
 
+/// Returns the role of whoever can push to a followed branch: the operator of that one stack. `role` is that of the
+/// identity which has set the watch up. It only decides which repository may be read.
+pub fn role_of_push(view: &View, stack: &str, role: &Role) -> Role {
+    if view.role_has_stack(role, stack) { Role::Operator([stack.to_owned()].into()) } else { role.clone() }
+}
+
 /// Returns the roles in which a commit is built and deployed. Whoever can push a preview's branch gets no admin's
 /// rights. Its deploy may use the images of production, and has a boundary of its own for all else.
 pub fn roles_of_commit(view: &View, stack: &str, role: &Role) -> [Role; 2] {

@@ -69,8 +69,8 @@ pub struct GitAddress {
     pub path: String,
 }
 
-/// The caller who set the following up. Its present role applies to each deploy. The time of creation tells it from a
-/// later account or token of the same name.
+/// The caller who set the following up. The repository is read in its present role. The time of creation tells it from
+/// a later account or token of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GitIdentity {
     /// A client of the daemon's own socket.
