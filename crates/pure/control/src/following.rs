@@ -1,12 +1,12 @@
 //! For stacks that are deployed automatically from a git branch: decides when the leader polls the branch, and which
 //! commits the leader tries to deploy (ADR 0034).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::deploys::stack::forge::CiHold;
-use skep_model::deploys::stack::git::{CommitFiles, GitSource, GitStatus};
+use skep_model::deploys::stack::git::{CommitFiles, GitAddress, GitDeployRequest, GitSource, GitStatus};
 use skep_model::deploys::stack::previews::Preview;
 use skep_model::deploys::stack::{Origin, Revision, Stack};
 use skep_store::View;
@@ -19,6 +19,10 @@ const FIRST_BACKOFF: Duration = Duration::from_secs(5);
 const LONGEST_BACKOFF: Duration = Duration::from_mins(15);
 /// Limit of a stored reason, in characters.
 const MAX_REASON: usize = 600;
+/// Number of a branch's newest commits among which the stack's last commit is searched.
+pub const MAX_HISTORY: usize = 100;
+/// Number of a branch's newest commits whose CI is examined.
+const MAX_CANDIDATES: usize = 10;
 
 /// Returns the time of the next look at each followed branch. `looked` has the ends of this leader's last looks, so a
 /// new leader looks at once. A stack that is being removed is left out. So is one whose variables are being changed,
@@ -106,11 +110,14 @@ impl Backoff {
 /// Only a new commit causes a deploy. So a rollback, or a deploy by hand, holds until the next commit.
 pub fn settle(view: &View, stack: &str, head: &str) -> Option<Look> {
     let tried = view.get::<GitSource>(stack)?.status;
+    // A person may have deployed a refused commit.
+    let is_tried =
+        |revision: &Revision| matches!(&revision.origin, Origin::Git { commit, .. } if *commit == tried.commit);
+    if !tried.refusal.is_empty() && view.last_good(stack).is_some_and(is_tried) {
+        return Some(Look::Accepted { commit: tried.commit.clone(), files: None });
+    }
     if tried.commit == head {
-        // A person may have deployed a refused commit.
-        let is_head = |revision: &&Revision| matches!(&revision.origin, Origin::Git { commit, .. } if commit == head);
-        let is_mended = !tried.refusal.is_empty() && view.last_good(stack).filter(is_head).is_some();
-        return Some(if is_mended { Look::Accepted { commit: head.to_owned(), files: None } } else { Look::Unchanged });
+        return Some(Look::Unchanged);
     }
     let status = view.get::<Stack>(stack)?.status;
     let revisions = view.revisions(stack);
@@ -128,8 +135,72 @@ pub fn settle(view: &View, stack: &str, head: &str) -> Option<Look> {
     Some(Look::Refused { commit: commit.clone(), reason: format!("it has failed as revision {number}") })
 }
 
+/// Returns the commits that a stack may deploy once their CI has passed, the newest first. `history` has the branch's
+/// commits in the same order.
+///
+/// They come after the last commit that the stack has had or tried. If the history lacks that commit, as after a forced
+/// push, an earlier commit could be older than the running release, so only `head` is left.
+pub fn candidates(view: &View, stack: &str, head: &str, history: &[String]) -> Vec<String> {
+    let deployed = view.revisions(stack).into_iter().filter_map(Revision::commit).map(|commit| commit.hash);
+    let tried = view.get::<GitSource>(stack).map(|source| source.status.commit.clone());
+    let known = BTreeSet::from_iter(deployed.chain(tried));
+    match history.iter().position(|commit| known.contains(commit)) {
+        Some(newer @ 1..) => history[..newer.min(MAX_CANDIDATES)].to_vec(),
+        Some(0) | None => vec![head.to_owned()],
+    }
+}
+
+/// Returns the result for a commit that needs more rights than a push has.
+pub fn needs_admin(view: &View, stack: &str, requested: &GitDeployRequest, commit: String, reason: &str) -> Look {
+    if view.as_preview(stack).is_some() {
+        return Look::Refused { commit, reason: reason.to_owned() };
+    }
+    // The deploy under way may be an admin's, whose services do not have their privileges yet.
+    if view.coming_revision(stack).is_some() {
+        return Look::Postponed { commit, reason: reason.to_owned() };
+    }
+    let advice = format!(". To release it, an admin runs `{}`", command_for(stack, requested, &commit));
+    let room = MAX_REASON.saturating_sub(advice.chars().count()).max(MAX_REASON / 4);
+    Look::Refused { commit, reason: format!("{:.room$}{advice}", reason.trim_end_matches('.')) }
+}
+
+/// Returns the command that deploys exactly this commit as the watch would, so that no later push slips in.
+fn command_for(stack: &str, requested: &GitDeployRequest, commit: &str) -> String {
+    let GitAddress { url, path, .. } = &requested.address;
+    let folder = if path.is_empty() { String::new() } else { format!(":{path}") };
+    let mut command = format!("skep deploy -p {stack} --git {}", shell_word(&format!("{url}#{commit}{folder}")));
+    for (flag, content) in [("--git-credentials-file", &requested.credentials), ("--env-file", &requested.env_file)] {
+        if !content.0.is_empty() {
+            command += &format!(" {flag} FILE");
+        }
+    }
+    for profile in &requested.profiles {
+        command += &format!(" --profile {}", shell_word(profile));
+    }
+    if !requested.options.registry_logins.is_empty() {
+        command += " --with-registry-auth";
+    }
+    command
+}
+
+/// An operator may have chosen the text, and an admin pastes it into a shell.
+fn shell_word(text: &str) -> String {
+    if text.chars().all(|letter| letter.is_ascii_alphanumeric() || "#+-./:@_".contains(letter)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Returns the status after a look that found the branch at `head`. If the look has settled another commit, the next
+/// look follows at once, because no webhook will report `head` again.
+pub fn status_after_look_at(head: &str, old: &GitStatus, look: &Look) -> GitStatus {
+    let mut status = status_after(old, look);
+    status.is_asked |= matches!(look, Look::Accepted { commit, .. } | Look::Refused { commit, .. } if commit != head);
+    status
+}
+
 /// Returns the status after a look. It equals `old` unless there is news, so that polling writes nothing.
-pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
+fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
     let cut = |reason: &str| format!("{reason:.MAX_REASON$}");
     let without_digits = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
     let is_tried_again = match look {
@@ -167,7 +238,7 @@ pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::deploys::stack::git::{GitDeployRequest, GitIdentity};
+    use skep_model::deploys::stack::git::GitIdentity;
     use skep_model::deploys::stack::{Ended, Failure, Outcome, Revision, StackStatus};
     use skep_model::resource::Resource;
     use skep_store::{Batch, Change, Store};
@@ -256,6 +327,46 @@ mod tests {
         let look = |revisions: &[&str]| settle(store(revisions, refused.clone()).read(), "shop", "b");
         assert_eq!(look(&["a"]), Some(Look::Unchanged));
         assert_eq!(look(&["a", "b"]), Some(Look::Accepted { commit: "b".into(), files: None }));
+    }
+
+    #[test]
+    fn the_candidates_are_the_newest_commits_after_the_last_that_was_deployed_or_tried() {
+        let of = |revisions: &[&str], tried: &str, history: &str| {
+            let store = store(revisions, GitStatus { commit: tried.into(), ..GitStatus::default() });
+            let history = Vec::from_iter(history.chars().map(String::from));
+            candidates(store.read(), "shop", &history[0], &history).concat()
+        };
+        assert_eq!(of(&["a"], "a", "dcba"), "dcb");
+        assert_eq!(of(&["a"], "b", "dcba"), "dc", "b was refused");
+        assert_eq!(of(&["a", "c"], "a", "dcba"), "d", "a person has deployed c");
+        assert_eq!(of(&["a", "b", "-"], "", "dcba"), "dc", "the rollback holds");
+        assert_eq!(of(&["d"], "d", "cba"), "c", "the branch was reset");
+        assert_eq!(of(&["b", "d"], "d", "ba"), "b");
+        assert_eq!(of(&["a"], "a", "mlkjihgfedcba"), "mlkjihgfed");
+    }
+
+    #[test]
+    fn after_an_earlier_commit_the_newest_commit_is_looked_at_again_at_once() {
+        let accepted = Look::Accepted { commit: "b".into(), files: None };
+        let asks = |head| status_after_look_at(head, &GitStatus::default(), &accepted).is_asked;
+        assert_eq!(["b", "c"].map(asks), [false, true]);
+    }
+
+    #[test]
+    fn a_commit_that_needs_more_rights_names_the_command_that_releases_it() {
+        let problem = |address: &str, credentials: &str, reason: &str| {
+            let mut requested = GitDeployRequest { address: GitAddress::parse(address).unwrap(), ..Default::default() };
+            requested.credentials.0 = credentials.into();
+            let look = needs_admin(store(&["a"], GitStatus::default()).read(), "shop", &requested, "b".into(), reason);
+            status_after(&GitStatus::default(), &look).problem()
+        };
+        assert_eq!(
+            problem("https://git.test/shop#main:deploy", "t0ken", "it has these routes"),
+            "Commit b was not deployed: it has these routes. To release it, an admin runs `skep deploy -p shop --git \
+             https://git.test/shop#b:deploy --git-credentials-file FILE`."
+        );
+        let long = problem("/srv/ada's shop", "", &"x".repeat(MAX_REASON));
+        assert!(long.ends_with(r"--git '/srv/ada'\''s shop#b'`."), "{long}");
     }
 
     #[test]

@@ -106,6 +106,11 @@ impl Answer {
         matches!(self.status, 408 | 409 | 429 | 500 | 502..) || (self.status == 403 && self.has_text("rate limit"))
     }
 
+    /// Whether the server lacks the path, or the credentials may not use it.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self.status, 401 | 403 | 404) && !self.is_temporary()
+    }
+
     /// Explains an answer that is no success. `action` completes "the credentials may not".
     pub fn failure(&self, action: &str) -> Failure {
         let status = self.status;

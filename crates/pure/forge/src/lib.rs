@@ -5,7 +5,7 @@
 //! | module | subject |
 //! |---|---|
 //! | [`api`] | which forge a server is, and where a repository's API is |
-//! | [`ci`] | the results of a commit's CI, and whether they hold its deploy |
+//! | [`ci`] | the results of a commit's CI, and which commit they release |
 //! | [`statuses`] | the commit statuses that skep sends |
 //! | [`submodules`] | the address of a submodule, and whether it gets the credentials |
 //! | [`lfs`] | the pointer files and the batch API of Git LFS |

@@ -73,6 +73,7 @@ pub(crate) async fn run<'a>(
     let id = match built {
         Ok(Ok(id)) => id,
         Ok(Err(Failure::Final(reason))) => return Err(failed(reason)),
+        Ok(Err(Failure::Forbidden(reason))) => return Err(NodeError::Forbidden(text(reason))),
         Ok(Err(Failure::Temporary(reason))) => return Err(NodeError::MissingImage(text(reason))),
         Err(_) => return Err(failed(format!("it did not end within {}", in_words(TIMEOUT)))),
     };
@@ -90,6 +91,8 @@ enum Failure {
     Final(String),
     /// A base image or a download was not to be had.
     Temporary(String),
+    /// The build needs the role admin.
+    Forbidden(String),
 }
 
 /// Returns the id of the image.
@@ -102,8 +105,11 @@ async fn follow(starting: Starting<'_>, mut log: Option<BuildLog>) -> Result<Str
             let output = String::from_utf8_lossy(&output);
             let lines = Vec::from_iter(output.lines().map(|line| format!("\n  | {}", plain(line))));
             let reason = format!("{error}{}", lines[lines.len().saturating_sub(SHOWN_LINES)..].concat());
-            let is_temporary = message["errorDetail"]["temporary"] == true;
-            return Err(if is_temporary { Failure::Temporary(reason) } else { Failure::Final(reason) });
+            return Err(match &message["errorDetail"] {
+                detail if detail["temporary"] == true => Failure::Temporary(reason),
+                detail if detail["forbidden"] == true => Failure::Forbidden(reason),
+                _ => Failure::Final(reason),
+            });
         }
         output.extend_from_slice(message["stream"].as_str().unwrap_or_default().as_bytes());
         output.drain(..output.len().saturating_sub(KEPT_BYTES));

@@ -91,6 +91,8 @@ pub struct Ready {
     pub warnings: Vec<String>,
     /// Empty unless the files are from git.
     pub commit: String,
+    /// The branch or tag of `commit`; empty if the address names a hash.
+    pub branch: String,
     pub files: Option<CommitFiles>,
 }
 
@@ -118,7 +120,7 @@ pub struct Deployer {
     /// Has a folder for each use of git.
     folder: PathBuf,
     is_folder_emptied: OnceCell<()>,
-    fetches: Semaphore,
+    pub(crate) fetches: Semaphore,
     completions: Semaphore,
     catalogues: Catalogues,
     /// Stacks of which a commit is being fetched, loaded or built.
@@ -225,7 +227,7 @@ impl Deployer {
             ..Deployment::new(translation.requested, author.name())
         };
         let warnings = translation.warnings.iter().map(Problem::to_string).collect();
-        Ok(Ready { deployment, warnings, commit: String::new(), files: None })
+        Ok(Ready { deployment, warnings, commit: String::new(), branch: String::new(), files: None })
     }
 
     /// Makes the deploy of a branch's present commit. `env_files` are the names of the files in its `env_file`.
@@ -247,7 +249,8 @@ impl Deployer {
         let env_files = if env_files.is_empty() { known.env_files.unwrap_or_default() } else { env_files };
         let mut loaded = self.load_commit(stack, requested, Some(env_files.clone()), remote, &head).await?;
         loaded.bundle.project = Some(StackProject { env_files, ..project_of(&loaded.commit, requested) });
-        self.prepare_commit(host, author, stack, requested, loaded, purpose).await
+        let ready = self.prepare_commit(host, author, stack, requested, loaded, purpose).await?;
+        Ok(Ready { branch: head.branch().to_owned(), ..ready })
     }
 
     /// Returns those of these registries that the images or builds of a branch's present commit name.

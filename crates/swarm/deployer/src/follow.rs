@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_access::git::{role_of, roles_of_commit};
+use skep_access::git::{role_of, role_of_push};
 use skep_access::{Caller, Deployment, Intent};
-use skep_control::following::{Backoff, Look, followed, schedule, settle, status_after};
-use skep_forge::ci::Polling;
+use skep_control::following::{Backoff, Look, followed, needs_admin, schedule, settle, status_after_look_at};
+use skep_forge::ci::{Choice, Verdict};
 use skep_model::deploys::stack::Stack;
 use skep_model::deploys::stack::git::{CommitFiles, GitIdentity, GitSource, GitStatus};
 use skep_model::deploys::stack::previews::PreviewRules;
@@ -21,9 +21,10 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::boxed;
 use crate::deployer::{Author, Deployer, Host, Purpose};
-use crate::forge::ci_verdict;
-use crate::git::GitError;
+use crate::forge::CiReader;
+use crate::git::{GitError, Head, Remote};
 use crate::git_status::update;
+use crate::green_commits::{CiLook, CiMemory};
 
 /// Least time between two looks for a newer commit during a build, after a webhook has asked for one.
 const PAUSE_IN_BUILD: Duration = Duration::from_secs(5);
@@ -57,7 +58,7 @@ pub async fn follow_branches(deployer: Arc<Deployer>, host: Arc<dyn Host>) {
 #[derive(Default)]
 struct Pauses {
     backoff: Option<Backoff>,
-    ci: Polling,
+    ci: CiMemory,
 }
 
 struct Follower {
@@ -144,7 +145,8 @@ async fn look_and_record(
         }
         let attempt = Box::pin(look(&deployer, &*host, &stack, &source, &mut pauses, is_asked));
         let result = audit::by(format!("git {}", source.identity.name()), attempt).await;
-        let result = result.unwrap_or_else(|error| Look::Failed { reason: first_line(&error) });
+        let (result, head) =
+            result.unwrap_or_else(|error| (Look::Failed { reason: first_line(&error) }, String::new()));
         match &result {
             Look::Accepted { commit, .. } => tracing::info!(stack, commit, "took a commit of the followed branch"),
             Look::Superseded => tracing::info!(stack, "cancelled a build, because the branch has a newer commit"),
@@ -158,7 +160,7 @@ async fn look_and_record(
             Look::Unchanged | Look::Waiting | Look::Held(_) => {}
         }
         pauses.backoff = Backoff::after(pauses.backoff.take(), &result, now());
-        update(node, &stack, &source, &|old| status_after(old, &result)).await
+        update(node, &stack, &source, &|old| status_after_look_at(&head, old, &result)).await
     };
     if let Err(error) = recorded.await {
         tracing::warn!(stack, error = sentence(&error), "cannot store the state of a followed branch");
@@ -181,8 +183,10 @@ async fn look_for_previews(
     audit::by(format!("git {}", source.identity.name()), node.write(&Caller::OWNER, intent)).await.map(drop)
 }
 
-/// An error is not the fault of the commit. With `is_asked` no pause counts, because whoever asks for a look may just
-/// have pushed the missing image or mended the CI.
+/// Returns the result, and the branch's newest commit. An error is not the fault of a commit.
+///
+/// With `is_asked` no pause counts, because whoever asks for a look may just have pushed the missing image or mended
+/// the CI.
 async fn look(
     deployer: &Deployer,
     host: &dyn Host,
@@ -190,33 +194,51 @@ async fn look(
     source: &GitSource,
     pauses: &mut Pauses,
     is_asked: bool,
-) -> Result<Look, NodeError> {
+) -> Result<(Look, String), NodeError> {
     let node = &deployer.node;
-    let before = author(node, source)?;
-    let remote = deployer.remote(&before, stack, &source.requested).await?;
-    let head = remote.head().await?;
-    if let Some(known) = settle(&node.view()?, stack, &head.commit) {
-        return Ok(known);
+    let reader = author(node, source)?;
+    let remote = deployer.remote(&reader, stack, &source.requested).await?;
+    let mut head = remote.head().await?;
+    let newest = head.commit.clone();
+    if let Some(known) = settle(&node.view()?, stack, &newest) {
+        return Ok((known, newest));
+    }
+    if source.waits_for_ci {
+        let ci = CiLook { deployer, reader: &reader, stack, source, head: &head };
+        match Box::pin(ci.choose(&mut pauses.ci, is_asked)).await? {
+            Choice::Deploy(commit) => head = head.at(&commit),
+            Choice::Wait(hold) => {
+                let result = match Box::pin(ci.unchanged_files(&mut pauses.ci)).await? {
+                    Some(files) => Look::Accepted { commit: newest.clone(), files: Some(files) },
+                    None => Look::Held(hold),
+                };
+                return Ok((result, newest));
+            }
+        }
     }
     if !is_asked && pauses.backoff.as_ref().is_some_and(|backoff| backoff.holds_back(&head.commit, now())) {
-        return Ok(Look::Waiting);
+        return Ok((Look::Waiting, newest));
     }
-    let held = node.view()?.get::<GitSource>(stack).and_then(|stored| stored.status.hold.clone());
-    // A commit that is known to wait is not fetched again.
-    if let Some(held) = held.as_ref().filter(|held| held.commit == head.commit) {
-        if !is_asked && pauses.ci.is_paused(&held.commit, now()) {
-            return Ok(Look::Held(held.clone()));
-        }
-        let verdict = ci_verdict(&before.caller.role, &source.requested, &held.commit).await;
-        if let Some(hold) = pauses.ci.hold(Some(held), &held.commit, &verdict, now()) {
-            return Ok(Look::Held(hold));
-        }
-    }
+    Ok((Box::pin(try_commit(deployer, host, stack, source, &reader, remote, head)).await?, newest))
+}
+
+/// Fetches a commit with the rights of `reader`, who has set the watch up. Builds and deploys it with those of a push.
+async fn try_commit(
+    deployer: &Deployer,
+    host: &dyn Host,
+    stack: &str,
+    source: &GitSource,
+    reader: &Author,
+    remote: Remote,
+    head: Head,
+) -> Result<Look, NodeError> {
+    let node = &deployer.node;
+    let refusal = |commit, error: &NodeError| Ok(refusal(&node.view()?, stack, source, commit, error));
     let _turn = deployer.turn(stack).await;
     let loaded = match deployer.load_commit(stack, &source.requested, None, remote, &head).await {
         Ok(loaded) => loaded,
         Err(error @ (GitError::Refused(_) | GitError::Incomplete(_))) => {
-            return Ok(refusal(head.commit, &NodeError::from(error)));
+            return refusal(head.commit, &NodeError::from(error));
         }
         Err(unreadable) => return Err(unreadable.into()),
     };
@@ -228,12 +250,6 @@ async fn look(
     }
     // The fetched commit is a later one than `head` if the branch has just moved.
     let trying = loaded.hash().to_owned();
-    if source.waits_for_ci {
-        let verdict = ci_verdict(&before.caller.role, &source.requested, &trying).await;
-        if let Some(hold) = pauses.ci.hold(held.as_ref(), &trying, &verdict, now()) {
-            return Ok(Look::Held(hold));
-        }
-    }
     if view.format() >= Format::FOURTH {
         let building = if loaded.has_builds() { head.commit.clone() } else { String::new() };
         let begun = |old: &GitStatus| GitStatus {
@@ -246,38 +262,41 @@ async fn look(
         };
         update(node, stack, source, &begun).await?;
     }
+    let role = role_of_push(&view, stack, &reader.caller.role);
+    let pusher = Author { label: reader.label.clone(), caller: Caller { role, session: None } };
     let prepared = tokio::select! {
-        prepared = deployer.prepare_commit(host, &before, stack, &source.requested, loaded, Purpose::Deploy) => prepared,
+        prepared = deployer.prepare_commit(host, &pusher, stack, &source.requested, loaded, Purpose::Deploy) => prepared,
         () = Box::pin(newer_commit(deployer, stack, source, head.commit.clone(), used)) => return Ok(Look::Superseded),
     };
     let ready = match prepared {
         Ok(ready) => ready,
-        Err(error) => return Ok(refusal(head.commit, &error)),
+        Err(error) => return refusal(head.commit, &error),
     };
     // A build takes long, and the role or the stack may have changed meanwhile.
     let (view, after) = (node.view()?, author(node, source)?);
-    if followed(&view, stack) != Some(source) || after.caller != before.caller {
+    if followed(&view, stack) != Some(source) || after.caller != reader.caller {
         return Ok(Look::Unchanged);
     }
     if let Some(known) = settle(&view, stack, &ready.commit) {
         return Ok(known);
     }
-    let [_, role] = roles_of_commit(&view, stack, &after.caller.role);
     let deployment = Deployment { is_followed: true, ..ready.deployment };
-    match node.stack_deploy(&Caller { role, session: None }, deployment).await {
+    match node.stack_deploy(&pusher.caller, deployment).await {
         Ok(_) => Ok(Look::Accepted { commit: ready.commit, files }),
-        Err(error) => Ok(refusal(ready.commit, &error)),
+        Err(error) => refusal(ready.commit, &error),
     }
 }
 
-/// Returns when the branch has a commit after `seen` that changes the stack's files.
+/// Returns when the branch has a commit after `seen` that changes the stack's files, and does not wait for CI.
 async fn newer_commit(deployer: &Deployer, stack: &str, source: &GitSource, mut seen: String, files: CommitFiles) {
     let node = &deployer.node;
     let is_asked = || node.view().is_ok_and(|view| view.get::<GitSource>(stack).is_some_and(|it| it.status.is_asked));
     let mut looked_at = tokio::time::Instant::now();
     loop {
         tokio::time::sleep(PAUSE_IN_BUILD.min(source.interval)).await;
-        if looked_at.elapsed() < source.interval && !is_asked() {
+        // The request of a webhook stays until the build ends, and would use up the forge's rate limit.
+        let is_hurried = !source.waits_for_ci && is_asked();
+        if looked_at.elapsed() < source.interval && !is_hurried {
             continue;
         }
         looked_at = tokio::time::Instant::now();
@@ -285,6 +304,10 @@ async fn newer_commit(deployer: &Deployer, stack: &str, source: &GitSource, mut 
         let Ok(author) = author(node, source) else { continue };
         let Ok(remote) = deployer.remote(&author, stack, &source.requested).await else { continue };
         let Some(head) = remote.head().await.ok().filter(|head| head.commit != seen) else { continue };
+        let mut forge = CiReader::new(&author.caller.role, &source.requested, head.branch());
+        if source.waits_for_ci && forge.verdict(&head.commit).await != Ok(Verdict::Passed) {
+            continue;
+        }
         match deployer.load_commit(stack, &source.requested, None, remote, &head).await {
             Ok(newer) if newer.files.changes_only_others(files) => seen = head.commit,
             Ok(_) | Err(GitError::Refused(_)) => return,
@@ -296,13 +319,15 @@ async fn newer_commit(deployer: &Deployer, stack: &str, source: &GitSource, mut 
 }
 
 /// Blames the commit, unless the swarm or a registry was at fault, or its image has not been pushed yet.
-fn refusal(commit: String, error: &NodeError) -> Look {
+fn refusal(view: &View, stack: &str, source: &GitSource, commit: String, error: &NodeError) -> Look {
     // The status says itself that the commit was not deployed.
     let reason = first_line(error).trim_start_matches("nothing was deployed, because ").to_owned();
     if matches!(error, NodeError::MissingImage(_))
         || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Internal)
     {
         Look::Postponed { commit, reason }
+    } else if matches!(error, NodeError::Forbidden(_)) {
+        needs_admin(view, stack, &source.requested, commit, &reason)
     } else {
         Look::Refused { commit, reason }
     }

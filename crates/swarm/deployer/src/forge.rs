@@ -1,7 +1,7 @@
 //! Connects to the API of the forge that serves a repository, and asks it for the results of a commit's CI.
 
 use skep_forge::api::{Forge, candidates, unknown_server};
-use skep_forge::ci::{Polling, Reading, Verdict};
+use skep_forge::ci::{Choice, Polling, Reading, Verdict};
 use skep_forge::http::Failure;
 use skep_model::admin::access::Role;
 use skep_model::deploys::stack::forge::CiHold;
@@ -34,24 +34,47 @@ impl Connection {
     }
 }
 
-/// Returns what holds a commit's deploy, or `None` if its CI has passed. `old` is the stack's present hold.
-#[boxed]
-pub async fn ci_hold(role: &Role, requested: &GitDeployRequest, commit: &str, old: Option<&CiHold>) -> Option<CiHold> {
-    let verdict = ci_verdict(role, requested, commit).await;
-    Polling::default().hold(old, commit, &verdict, now())
+/// Asks a forge for the results of CI, and connects before the first question.
+pub(crate) struct CiReader<'a> {
+    role: &'a Role,
+    requested: &'a GitDeployRequest,
+    branch: &'a str,
+    connection: Option<Connection>,
 }
 
-pub(crate) async fn ci_verdict(role: &Role, requested: &GitDeployRequest, commit: &str) -> Result<Verdict, Failure> {
-    tokio::time::timeout(TIMEOUT, Box::pin(read_checks(role, requested, commit))).await.map_err(|_| too_slow())?
-}
-
-async fn read_checks(role: &Role, requested: &GitDeployRequest, commit: &str) -> Result<Verdict, Failure> {
-    let Connection { http, forge } = Connection::open(role, requested).await?;
-    let mut reading = Reading::new(&forge, commit);
-    while let Some(request) = reading.request() {
-        reading.add(&http.ask(request).await?)?;
+impl<'a> CiReader<'a> {
+    pub(crate) fn new(role: &'a Role, requested: &'a GitDeployRequest, branch: &'a str) -> Self {
+        Self { role, requested, branch, connection: None }
     }
-    Ok(reading.verdict())
+
+    pub(crate) async fn verdict(&mut self, commit: &str) -> Result<Verdict, Failure> {
+        tokio::time::timeout(TIMEOUT, Box::pin(self.read_checks(commit))).await.map_err(|_| too_slow())?
+    }
+
+    async fn read_checks(&mut self, commit: &str) -> Result<Verdict, Failure> {
+        let connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => Connection::open(self.role, self.requested).await?,
+        };
+        let Connection { http, forge } = &*self.connection.insert(connection);
+        let mut reading = Reading::new(forge, self.branch, commit);
+        while let Some(request) = reading.request() {
+            reading.add(&http.ask(request).await?)?;
+        }
+        Ok(reading.verdict())
+    }
+}
+
+/// Returns what holds the deploy of one commit of a branch, or `None` if its CI has passed.
+#[boxed]
+pub async fn ci_hold(role: &Role, requested: &GitDeployRequest, branch: &str, commit: &str) -> Option<CiHold> {
+    let (mut polling, candidates) = (Polling::default(), [commit.to_owned()]);
+    let mut search = polling.search(&candidates, true, now());
+    search.answer(CiReader::new(role, requested, branch).verdict(commit).await);
+    match search.end(None) {
+        Choice::Deploy(_) => None,
+        Choice::Wait(hold) => Some(hold),
+    }
 }
 
 #[cfg(test)]
@@ -72,7 +95,7 @@ mod tests {
         });
         let address = GitAddress::parse(&format!("{}/ada/shop.git", server.url)).unwrap();
         let requested = GitDeployRequest { address, credentials: SecretBytes("t0ken\n".into()), ..Default::default() };
-        let hold = ci_hold(&Role::Admin, &requested, "c1", None).await.unwrap();
+        let hold = ci_hold(&Role::Admin, &requested, "main", "c1").await.unwrap();
         (hold.reason, skep_os::locked(&server.heads).iter().filter(|head| head.contains("Bearer t0ken\r")).count())
     }
 
@@ -88,7 +111,7 @@ mod tests {
             ("/commits/c1/status", "200 OK", r#"{"state":"pending","statuses":[]}"#),
             ("/commits/c1/check-runs", "200 OK", r#"{"check_runs":[{"id":1,"name":"jest","conclusion":"failure"}]}"#),
         ];
-        assert_eq!(reason(GITLAB).await, ("its CI has failed: rspec".to_owned(), 1));
+        assert_eq!(reason(GITLAB).await, ("its CI has failed: rspec".to_owned(), 2));
         assert_eq!(reason(GITHUB).await, ("its CI has failed: jest".to_owned(), 3));
         let (unknown, with_token) = reason(&[]).await;
         assert!(unknown.ends_with(&unknown_server().reason) && with_token == 0, "{unknown}");

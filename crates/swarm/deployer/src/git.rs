@@ -85,17 +85,29 @@ impl From<GitError> for NodeError {
     }
 }
 
-/// The present end of a branch.
+/// A commit to fetch, which is usually the present end of a branch.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Head {
     /// The full name of the branch or tag, or the hash of a commit.
     reference: String,
     pub(crate) commit: String,
+    /// True if exactly `commit` is fetched, even if the branch has moved.
+    is_exact: bool,
 }
 
 impl Head {
     pub(crate) fn pinned(commit: &str) -> Self {
-        Self { reference: commit.to_owned(), commit: commit.to_lowercase() }
+        Self { reference: commit.to_owned(), commit: commit.to_lowercase(), is_exact: true }
+    }
+
+    /// Returns exactly this commit of the same branch.
+    pub(crate) fn at(&self, commit: &str) -> Self {
+        Self { reference: self.reference.clone(), commit: commit.to_owned(), is_exact: true }
+    }
+
+    /// The name of the branch or tag; empty if it is not known.
+    pub(crate) fn branch(&self) -> &str {
+        ["refs/heads/", "refs/tags/"].iter().find_map(|prefix| self.reference.strip_prefix(prefix)).unwrap_or_default()
     }
 }
 
@@ -254,7 +266,8 @@ impl Remote {
                 vec![format!("refs/heads/{branch}"), format!("refs/tags/{branch}^{{}}"), format!("refs/tags/{branch}")]
             }
         };
-        let arguments = Vec::from_iter(["ls-remote", "--", url].into_iter().chain(names.iter().map(String::as_str)));
+        let mut arguments = vec!["ls-remote", "--symref", "--", url];
+        arguments.extend(names.iter().map(String::as_str));
         let listing = self.ask(&arguments, LOOK_TIMEOUT).await?;
         first_listed(&String::from_utf8_lossy(&listing), &names).ok_or_else(|| {
             GitError::Unreadable(match branch.as_str() {
@@ -269,22 +282,31 @@ impl Remote {
         let GitAddress { url, branch, .. } = &self.address;
         let listing = self.ask(&["ls-remote", "--symref", "--", url, "HEAD", "refs/heads/*"], LOOK_TIMEOUT).await?;
         let listing = String::from_utf8_lossy(&listing);
-        let default = listing.lines().find_map(|line| line.strip_prefix("ref: refs/heads/")?.strip_suffix("\tHEAD"));
-        let own = default.filter(|_| branch.is_empty()).unwrap_or(branch);
+        let own = if branch.is_empty() { default_branch(&listing).unwrap_or_default() } else { branch };
         let heads = listing.lines().filter_map(|line| line.split_once("\trefs/heads/"));
         // git would read these characters as parts of a refspec. No valid branch has them.
         let others = heads.filter(|(commit, name)| is_hash(commit) && *name != own && !name.contains([':', '*']));
         Ok(others.map(|(commit, name)| (plain(name), commit.to_owned())).collect())
     }
 
-    /// Fetches one commit without its history. It is a later one than `head` if the branch has just moved.
-    /// `allowance` is the part of [`MAX_FETCH_BYTES`] that is left.
-    pub(crate) async fn fetch(&self, head: &Head, allowance: u64) -> Result<Fetched, GitError> {
+    /// Returns up to `count` commits of a branch, the newest first. Commits that came by a merge are left out.
+    pub(crate) async fn history(&self, head: &Head, count: usize) -> Result<Vec<String>, GitError> {
+        // A server that knows no filters sends the files too.
+        let options = [format!("--depth={count}"), "--filter=tree:0".to_owned()];
+        self.download(&head.at(&head.commit), &options, MAX_FETCH_BYTES).await?;
+        let arguments = ["rev-list", "--first-parent", &format!("--max-count={count}"), &head.commit];
+        let listing = self.run(&arguments, LOOK_TIMEOUT).await?;
+        Ok(String::from_utf8_lossy(&listing).lines().map(str::to_owned).collect())
+    }
+
+    /// Runs `git fetch` with these options, and returns the number of compressed bytes.
+    async fn download(&self, head: &Head, options: &[String], allowance: u64) -> Result<u64, GitError> {
         let hash_function = if head.commit.len() == 64 { "--object-format=sha256" } else { "--object-format=sha1" };
         self.run(&["init", "--quiet", "--bare", "--template=", hash_function], LOOK_TIMEOUT).await?;
-        let url = self.address.url.as_str();
-        let arguments =
-            ["fetch", "--quiet", "--depth=1", "--no-tags", "--no-recurse-submodules", "--", url, &head.reference];
+        let wanted = if head.is_exact { &head.commit } else { &head.reference };
+        let mut arguments = vec!["fetch", "--quiet", "--no-tags", "--no-recurse-submodules"];
+        arguments.extend(options.iter().map(String::as_str));
+        arguments.extend(["--", &self.address.url, wanted]);
         let packs = self.folder.path().join("repository/objects/pack");
         let grown = async {
             while bytes_in(&packs) <= allowance {
@@ -300,6 +322,13 @@ impl Remote {
             let text = format!("the commit and its submodules have more than {limit} MiB when compressed");
             return Err(NodeError::BadRequest(text).into());
         }
+        Ok(compressed_bytes)
+    }
+
+    /// Fetches one commit without its history. Unless `head` is exact, it is a later commit if the branch has just
+    /// moved. `allowance` is the part of [`MAX_FETCH_BYTES`] that is left.
+    pub(crate) async fn fetch(&self, head: &Head, allowance: u64) -> Result<Fetched, GitError> {
+        let compressed_bytes = self.download(head, &["--depth=1".to_owned()], allowance).await?;
         let unfit = |error| GitError::Refused(NodeError::from(error));
         let described = self.run(&["log", "-1", "--format=%H %s", "FETCH_HEAD^{commit}"], LOOK_TIMEOUT).await;
         let described = plain(String::from_utf8_lossy(&described.map_err(unfit)?).trim_end());
@@ -346,10 +375,20 @@ fn is_hash(text: &str) -> bool {
 /// Returns the first of `names` that the output of `git ls-remote` has. git also lists names that merely end so.
 fn first_listed(listing: &str, names: &[String]) -> Option<Head> {
     names.iter().find_map(|name| {
-        let (commit, _) =
-            listing.lines().filter_map(|line| line.split_once('\t')).find(|(_, listed)| listed == name)?;
-        is_hash(commit).then(|| Head { reference: name.trim_end_matches("^{}").to_owned(), commit: commit.to_owned() })
+        let mut lines = listing.lines().filter_map(|line| line.split_once('\t'));
+        let (commit, _) = lines.find(|(commit, listed)| listed == name && is_hash(commit))?;
+        let reference = match default_branch(listing) {
+            Some(branch) if name == "HEAD" => format!("refs/heads/{branch}"),
+            _ => name.trim_end_matches("^{}").to_owned(),
+        };
+        Some(Head { reference, commit: commit.to_owned(), is_exact: false })
     })
+}
+
+/// Reads the output of `git ls-remote --symref`. A name that git would read as a refspec is no branch.
+fn default_branch(listing: &str) -> Option<&str> {
+    let name = listing.lines().find_map(|line| line.strip_prefix("ref: refs/heads/")?.strip_suffix("\tHEAD"));
+    name.filter(|name| !name.contains([':', '*']))
 }
 
 async fn read_all(pipe: Option<impl AsyncRead + Unpin>, limit: u64) -> io::Result<Vec<u8>> {
@@ -445,8 +484,30 @@ pub(crate) mod tests {
         let [first, second] = ["1", "2"].map(|digit| digit.repeat(40));
         let names = ["refs/heads/v", "refs/tags/v^{}", "refs/tags/v"].map(str::to_owned);
         let listing = format!("{first}\trefs/x/refs/heads/v\n{first}\trefs/tags/v\n{second}\trefs/tags/v^{{}}\n");
-        assert_eq!(first_listed(&listing, &names), Some(Head { reference: "refs/tags/v".into(), commit: second }));
+        assert_eq!(
+            first_listed(&listing, &names),
+            Some(Head { reference: "refs/tags/v".into(), commit: second, is_exact: false })
+        );
         assert_eq!(first_listed(&format!("{listing}{first}\trefs/heads/v"), &names).unwrap().reference, "refs/heads/v");
+    }
+
+    #[tokio::test]
+    async fn the_history_of_the_default_branch_has_its_own_commits_and_each_can_be_fetched() {
+        let script = "git config user.name n; git config user.email n@example.com
+            commit() { git commit -q --allow-empty -m $1; }
+            commit Oldest; commit Older; git switch -qc side; commit Side; git switch -q main
+            git merge -q --no-ff -m Merge side; touch a";
+        let repository = repository(script);
+        let remote = || open(repository.path(), repository.path().to_str().unwrap(), "");
+        let head = remote().await.head().await.map_err(NodeError::from).unwrap();
+        assert_eq!(head.branch(), "main");
+        let mut subjects = Vec::new();
+        for commit in remote().await.history(&head, 3).await.map_err(NodeError::from).unwrap() {
+            let fetched = remote().await.fetch(&head.at(&commit), MAX_FETCH_BYTES).await;
+            let fetched = fetched.map_err(NodeError::from).unwrap();
+            subjects.push(format!("{} of {}", fetched.subject, fetched.source.branch));
+        }
+        assert_eq!(subjects, ["First of main", "Merge of main", "Older of main"]);
     }
 
     #[tokio::test]

@@ -30,6 +30,7 @@ mod follow;
 mod forge;
 mod git;
 mod git_status;
+mod green_commits;
 mod http;
 mod image_updates;
 mod lfs;

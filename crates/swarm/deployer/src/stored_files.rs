@@ -26,6 +26,7 @@ impl Deployer {
             deployment: Deployment { default_network_options: host.network_options(), ..deployment },
             warnings,
             commit: String::new(),
+            branch: String::new(),
             files: None,
         }))
     }

@@ -173,11 +173,25 @@ fn a_red_ci_holds_a_deploy_and_a_forge_that_is_down_holds_only_one_that_waits() 
     shop.gets_status(&second, "skep/shop success");
     shell.says(LIVE, &second);
 
+    // A release tool pushes a commit that gets no CI, and a schedule then succeeds for that commit.
+    let green = shop.push();
+    shop.report_ci(&green, "pending");
+    let release = shop.push();
+    let nightly = json!({"context": "Stale / close (schedule)", "state": "success"});
+    shop.gitea.post(&format!("repos/ada/shop/statuses/{release}"), &nightly);
+    // The status of a job of Gitea Actions makes skep ask for the workflow runs too.
+    let job = json!({"context": "CI / test (push)", "state": "success"});
+    shop.gitea.post(&format!("repos/ada/shop/statuses/{green}"), &job);
+    shop.report_ci(&green, "success");
+    shop.gets_status(&green, "skep/shop success");
+    shell.soon(STACK, &format!("Commit {release:.7} waits, because no CI has reported a result yet"));
+    shell.says(LIVE, &green);
+
     shop.gitea.set_api_down(true);
     let third = shop.push();
     shop.report_ci(&third, "success");
     eventually(2 * LATER, "the reason", || shell.sh(STACK).stdout.contains("the result of its CI cannot be read"));
-    shell.says(LIVE, &second);
+    shell.says(LIVE, &green);
     shop.watch("--interval 1s");
     let fourth = shop.push();
     shell.soon(LIVE, &fourth);

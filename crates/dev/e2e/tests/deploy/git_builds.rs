@@ -8,6 +8,8 @@ use crate::deploy::project::{DEPLOY, Project, has, swarm};
 fn followed(shell: &skep_e2e::shell::Shell) -> Project<'_> {
     let project = Project { shell, name: "repository" };
     project.write("shop/compose.yaml", "services: {web: {build: ., command: sleep 1d, stop_grace_period: 0s}}");
+    // The build of a push may use only the stack's own stored images.
+    shell.sh("docker tag busybox skep.internal/shop/base").ok();
     release(&project, "echo 1 >/version");
     project.exits(0, &format!("{DEPLOY} -p shop --git {}#main:shop --watch --interval 1s", serve(&project)));
     project
@@ -15,7 +17,7 @@ fn followed(shell: &skep_e2e::shell::Shell) -> Project<'_> {
 
 /// Commits a Dockerfile with this step, and returns the commit's hash.
 fn release(project: &Project<'_>, step: &str) -> String {
-    project.write("shop/Dockerfile", &format!("FROM busybox\nRUN {step}\n"));
+    project.write("shop/Dockerfile", &format!("FROM skep.internal/shop/base\nRUN {step}\n"));
     commit(project, "Release")
 }
 
@@ -35,6 +37,22 @@ fn a_running_build_is_shown_and_a_newer_commit_cancels_it() {
     shell.soon(VERSION, "version 3");
     shell.soon(steps, "steps: 0");
     shell.soon("skep stack ls --format '{{.State}}'", "running");
+}
+
+#[test]
+fn a_push_to_an_admins_watch_gets_no_privilege_until_the_printed_command_releases_it() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project = followed(&shell);
+    let on_host = release(&project, "--network=host echo 4 >/version");
+    has(&tried(&project, &on_host), &["needs the role admin", "To release it"]);
+    project.edit("shop/compose.yaml", "build: .", "build: ., privileged: true");
+    let row = tried(&project, &release(&project, "echo 5 >/version"));
+    has(&row, &["an admin must first deploy the service with privileged"]);
+    let command = row.split('`').find(|part| part.starts_with("skep deploy")).expect("the command of an admin");
+    shell.sh(&format!("{command} --monitor 0s")).ok();
+    shell.soon(&api("/skep/stacks"), r#""Error":"""#);
+    release(&project, "echo 6 >/version");
+    shell.soon(VERSION, "version 6");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
+use skep_model::ErrorKind;
 use skep_model::containers::reference::Reference;
 
 use crate::error::Result;
@@ -70,6 +71,9 @@ impl Lines {
                         json!({ "code": code, "message": message })
                     }
                     None if error.is_temporary => json!({ "message": error.message, "temporary": true }),
+                    None if error.kind == ErrorKind::Forbidden => {
+                        json!({ "message": error.message, "forbidden": true })
+                    }
                     None => json!({ "message": error.message }),
                 };
                 let failure = json!({ "errorDetail": detail, "error": detail["message"] });

@@ -3,6 +3,7 @@
 //! An unknown state counts as running, so that it never releases a deploy.
 
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::api::Forge;
 use crate::http::{Answer, Failure, Request};
@@ -11,15 +12,23 @@ const PAGE_SIZE: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum List {
-    /// The results of outside CI services.
+    /// The newest result of each outside CI service.
     GitHubStatuses,
-    /// The jobs of GitHub Actions and of GitHub's apps. A fine-grained token may not read them.
+    /// The jobs of GitHub Actions and of GitHub's other apps. A fine-grained token may not read them.
     CheckRuns,
-    /// The workflows of GitHub Actions. A workflow is still running while its next job has no check run yet.
-    WorkflowRuns,
-    /// The jobs of all pipelines of the commit, also those of later stages, and the results of outside services.
+    /// The workflow runs of GitHub Actions.
+    GitHubRuns,
+    /// The jobs of the commit's pipelines, also those of later stages, and the results of outside services. Retried
+    /// jobs and child pipelines are left out.
     GitLabStatuses,
+    /// The commit's pipelines at GitLab, without child pipelines.
+    Pipelines,
+    /// The trigger jobs of the pipeline with this id, each with the pipeline that it has started.
+    Bridges(u64),
+    /// The newest result of each job of Gitea Actions, and of each outside service.
     GiteaStatuses,
+    /// The workflow runs of Gitea Actions. Older releases of Gitea and Forgejo lack this list.
+    GiteaRuns,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,35 +40,35 @@ pub(super) enum Progress {
     Ignored,
 }
 
-pub(super) struct Check {
-    /// A later run has a higher id.
-    pub(super) id: u64,
-    pub(super) name: String,
-    /// It is the same for all runs of one check that have the same event and branch.
-    pub(super) series: String,
-    pub(super) progress: Progress,
-}
-
 /// An entry of any list. Each list has some of the fields.
 #[derive(Deserialize)]
-struct Entry {
-    id: u64,
+pub(super) struct Entry {
+    /// A later run has a higher id.
+    pub(super) id: u64,
     name: Option<String>,
     context: Option<String>,
+    /// `FILE@REF` of a workflow at Gitea.
+    path: Option<String>,
     state: Option<String>,
     status: Option<String>,
     conclusion: Option<String>,
     allow_failure: Option<bool>,
-    workflow_id: Option<u64>,
-    app: Option<App>,
-    event: Option<String>,
-    #[serde(alias = "ref")]
-    head_branch: Option<String>,
+    /// A number at GitHub, and the workflow's file at Forgejo.
+    #[serde(default)]
+    pub(super) workflow_id: Value,
+    pub(super) app: Option<App>,
+    #[serde(alias = "source")]
+    pub(super) event: Option<String>,
+    #[serde(alias = "ref", alias = "prettyref")]
+    pub(super) head_branch: Option<String>,
+    pub(super) pipeline_id: Option<u64>,
+    pub(super) downstream_pipeline: Option<Box<Entry>>,
 }
 
 #[derive(Deserialize)]
-struct App {
-    id: u64,
+pub(super) struct App {
+    pub(super) id: u64,
+    pub(super) slug: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -71,56 +80,57 @@ struct Page {
 
 impl List {
     pub(super) fn request(self, forge: &Forge, commit: &str, page: u32) -> Request {
-        let query = format!("per_page={PAGE_SIZE}&page={page}");
-        match self {
-            Self::GitHubStatuses => forge.request(&format!("commits/{commit}/status"), &query),
-            Self::CheckRuns => forge.request(&format!("commits/{commit}/check-runs"), &query),
-            Self::WorkflowRuns => forge.request("actions/runs", &format!("head_sha={commit}&{query}")),
-            Self::GitLabStatuses => forge.request(&format!("repository/commits/{commit}/statuses"), &query),
-            Self::GiteaStatuses => {
-                forge.request(&format!("commits/{commit}/status"), &format!("limit={PAGE_SIZE}&page={page}"))
-            }
-        }
+        let (path, filter) = match self {
+            Self::GitHubStatuses | Self::GiteaStatuses => (format!("commits/{commit}/status"), String::new()),
+            Self::CheckRuns => (format!("commits/{commit}/check-runs"), String::new()),
+            // A schedule adds its runs to the newest commit for as long as nobody pushes.
+            Self::GitHubRuns => ("actions/runs".to_owned(), format!("head_sha={commit}&event=push&")),
+            Self::GiteaRuns => ("actions/runs".to_owned(), format!("head_sha={commit}&")),
+            Self::GitLabStatuses => (format!("repository/commits/{commit}/statuses"), String::new()),
+            Self::Pipelines => ("pipelines".to_owned(), format!("sha={commit}&")),
+            Self::Bridges(pipeline) => (format!("pipelines/{pipeline}/bridges"), String::new()),
+        };
+        let size = if self.is_of_gitea() { "limit" } else { "per_page" };
+        forge.request(&path, &format!("{filter}{size}={PAGE_SIZE}&page={page}"))
+    }
+
+    fn is_of_gitea(self) -> bool {
+        matches!(self, Self::GiteaStatuses | Self::GiteaRuns)
     }
 
     /// Whether a page with this many entries is the last. Gitea's settings limit the size of a page.
     pub(super) fn ends_with_page_of(self, entries: usize) -> bool {
-        if self == Self::GiteaStatuses { entries == 0 } else { entries < PAGE_SIZE }
+        if self.is_of_gitea() { entries == 0 } else { entries < PAGE_SIZE }
     }
 
-    pub(super) fn parse(self, answer: &Answer, action: &str) -> Result<Vec<Check>, Failure> {
-        let entries = match self {
-            Self::GitLabStatuses => answer.json(action)?,
-            _ => answer.json::<Page>(action)?.statuses.unwrap_or_default(),
-        };
-        Ok(entries.into_iter().map(|entry| self.check(entry)).collect())
+    pub(super) fn parse(self, answer: &Answer, action: &str) -> Result<Vec<Entry>, Failure> {
+        match self {
+            Self::GitLabStatuses | Self::Pipelines | Self::Bridges(_) => answer.json(action),
+            _ => Ok(answer.json::<Page>(action)?.statuses.unwrap_or_default()),
+        }
+    }
+}
+
+impl Entry {
+    /// Only a pipeline can lack a name.
+    pub(super) fn name(&self) -> String {
+        let file = self.path.as_deref().and_then(|path| path.split('@').next()).or(self.workflow_id.as_str());
+        let name = self.context.as_deref().or(self.name.as_deref()).or(file);
+        name.map_or_else(|| format!("pipeline {}", self.id), str::to_owned)
     }
 
-    fn check(self, entry: Entry) -> Check {
-        let progress = self.progress(&entry);
-        let name = entry.context.or(entry.name).unwrap_or_default();
-        let identity = match (entry.workflow_id, entry.app) {
-            (Some(workflow), _) => workflow.to_string(),
-            (None, Some(app)) => format!("{} {name}", app.id),
-            (None, None) => name.clone(),
-        };
-        // A run for another event or branch may do other work, so it does not replace a failed run.
-        let series =
-            format!("{} {} {identity}", entry.event.unwrap_or_default(), entry.head_branch.unwrap_or_default());
-        Check { id: entry.id, name, series, progress }
+    pub(super) fn may_fail(&self) -> bool {
+        self.allow_failure == Some(true)
     }
 
-    fn progress(self, entry: &Entry) -> Progress {
-        let state = match self {
-            Self::GitHubStatuses => &entry.state,
-            // It is null until the run has ended.
-            Self::CheckRuns | Self::WorkflowRuns => &entry.conclusion,
-            Self::GitLabStatuses | Self::GiteaStatuses => &entry.status,
-        };
-        match state.as_deref().unwrap_or_default() {
+    /// `may_fail` is GitLab's `allow_failure`.
+    pub(super) fn progress(&self, may_fail: bool) -> Progress {
+        // A run has no conclusion until it has ended.
+        let mut states = [&self.conclusion, &self.state, &self.status].into_iter().flatten();
+        match states.find(|state| !state.is_empty()).map_or("", String::as_str) {
             "success" => Progress::Passed,
             "skipped" | "neutral" => Progress::Ignored,
-            "failed" | "canceled" | "manual" if entry.allow_failure == Some(true) => Progress::Ignored,
+            "failed" | "canceled" | "manual" if may_fail => Progress::Ignored,
             // Jenkins sends a warning to Gitea when tests have failed.
             "warning" | "failure" | "error" | "failed" | "canceled" | "cancelled" | "timed_out" | "action_required"
             | "stale" | "startup_failure" => Progress::Failed,

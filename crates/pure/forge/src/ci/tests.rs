@@ -6,10 +6,14 @@ use super::*;
 use crate::api::tests::forge;
 use crate::http::tests::answer;
 
-/// Reads the commit `c1` from a forge that has these pages, each with the end of its URL. It must ask for them all.
+const GREEN: Result<Verdict, Failure> = Ok(Verdict::Passed);
+const NO_CI: Result<Verdict, Failure> = Ok(Verdict::Absent);
+
+/// Reads the commit `c1` of `main` from a forge that has these pages, each with the end of its URL. It must ask for
+/// them all.
 fn read(kind: Kind, pages: &[(&str, u16, Value)]) -> Result<Verdict, Failure> {
     let forge = forge(kind);
-    let mut reading = Reading::new(&forge, "c1");
+    let mut reading = Reading::new(&forge, "main", "c1");
     for (end, status, body) in pages {
         let url = reading.request().unwrap().url;
         assert!(url.as_str().ends_with(end), "{url}");
@@ -19,180 +23,264 @@ fn read(kind: Kind, pages: &[(&str, u16, Value)]) -> Result<Verdict, Failure> {
     Ok(reading.verdict())
 }
 
-/// A list that is null is one that the token may not read.
-fn github(statuses: Value, check_runs: Value, workflow_runs: Value) -> Result<Verdict, Failure> {
-    let page = |end, key: &str, list: Value| match list {
-        Value::Null => (end, 403, json!({"message": "Resource not accessible by personal access token"})),
-        list => (end, 200, json!({"total_count": 1, key: list})),
-    };
-    let pages = [
-        page("/api/v3/repos/ada/shop/commits/c1/status?per_page=100&page=1", "statuses", statuses),
-        page("/commits/c1/check-runs?per_page=100&page=1", "check_runs", check_runs),
-        page("/actions/runs?head_sha=c1&per_page=100&page=1", "workflow_runs", workflow_runs),
-    ];
-    read(Kind::GitHub, &pages)
-}
-
-fn job(id: u64, name: &str, conclusion: Option<&str>) -> Value {
-    let status = if conclusion.is_some() { "completed" } else { "in_progress" };
-    json!({"id": id, "name": name, "status": status, "conclusion": conclusion, "app": {"id": 15368}})
-}
-
-fn workflow(id: u64, conclusion: Option<&str>) -> Value {
-    json!({"id": id, "name": "CI", "workflow_id": 7, "event": "push", "conclusion": conclusion})
-}
-
-fn minute(count: i64) -> Timestamp {
-    Timestamp::from_secs(count * 60)
-}
-
-fn failed(name: &str) -> Result<Verdict, Failure> {
+pub(super) fn failed(name: &str) -> Result<Verdict, Failure> {
     Ok(Verdict::Failed(vec![name.to_owned()]))
 }
 
-fn running(name: &str) -> Result<Verdict, Failure> {
+pub(super) fn running(name: &str) -> Result<Verdict, Failure> {
     Ok(Verdict::Running(vec![name.to_owned()]))
 }
 
-#[test]
-fn at_github_statuses_check_runs_and_workflows_count_but_skeps_own_statuses_do_not() {
-    let status = |context: &str, state: &str| json!([{"id": 1, "context": context, "state": state}]);
-    let (none, green) = (|| json!([]), || json!([job(1, "test", Some("success"))]));
-    assert_eq!(github(status("skep/shop--fix", "success"), none(), none()), Ok(Verdict::Absent));
-    assert_eq!(github(status("skep/shop", "failure"), green(), none()), Ok(Verdict::Passed));
-    assert_eq!(github(status("jenkins", "error"), green(), none()), failed("jenkins"));
-    assert_eq!(github(none(), json!([job(1, "test", Some("timed_out"))]), none()), failed("test"));
-    assert_eq!(github(none(), json!([job(1, "test", Some("a new word"))]), none()), running("test"));
-    assert_eq!(github(none(), json!([job(1, "test", Some("skipped"))]), none()), Ok(Verdict::Absent));
-    assert_eq!(github(none(), green(), json!([workflow(1, None)])), running("CI"), "its next job has not begun");
+fn with(mut entry: Value, key: &str, value: impl Into<Value>) -> Value {
+    entry[key] = value.into();
+    entry
 }
 
-#[test]
-fn at_github_a_later_run_replaces_a_failed_one() {
-    let jobs = || json!([job(9, "test", Some("success")), job(2, "test", Some("cancelled"))]);
-    let workflows = json!([workflow(8, Some("success")), workflow(1, Some("cancelled"))]);
-    assert_eq!(github(json!([]), jobs(), workflows), Ok(Verdict::Passed));
-    assert_eq!(github(json!([]), jobs(), Value::Null), failed("test"), "the jobs may be of two workflows");
-}
+mod github {
+    use super::*;
 
-#[test]
-fn a_token_of_github_needs_only_one_of_the_two_lists_of_actions() {
-    assert_eq!(github(json!([]), Value::Null, json!([workflow(1, Some("success"))])), Ok(Verdict::Passed));
-    let refused = Err(Failure::lasting("the credentials may not read the results of CI (status 403)"));
-    assert_eq!(github(json!([]), Value::Null, Value::Null), refused);
-    let limited = [("page=1", 200, json!({"statuses": []})), ("page=1", 403, json!({"message": "API rate limit"}))];
-    assert!(read(Kind::GitHub, &limited).unwrap_err().is_temporary);
-}
-
-#[test]
-fn at_gitlab_the_newest_job_of_each_name_counts_unless_it_may_fail() {
-    let gitlab = |jobs: &[(&str, &str, bool)]| {
-        let jobs = jobs.iter().zip(1..).map(|((name, status, may_fail), id)| {
-            json!({"id": id, "name": name, "status": status, "allow_failure": may_fail, "ref": "main"})
-        });
-        let end = "/api/v4/projects/ada%2Fshop/repository/commits/c1/statuses?per_page=100&page=1";
-        read(Kind::GitLab, &[(end, 200, jobs.collect())])
-    };
-    let green = ("test", "success", false);
-    assert_eq!(gitlab(&[green, ("lint", "failed", true), ("ship", "manual", true)]), Ok(Verdict::Passed));
-    assert_eq!(gitlab(&[("test", "failed", false), green, ("skep/shop", "running", false)]), Ok(Verdict::Passed));
-    assert_eq!(gitlab(&[green, ("test", "failed", false)]), failed("test"));
-    assert_eq!(gitlab(&[green, ("later", "created", false)]), running("later"));
-    assert_eq!(gitlab(&[green, ("approve", "manual", false)]), running("approve"));
-    assert_eq!(gitlab(&[]), Ok(Verdict::Absent));
-}
-
-#[test]
-fn a_failure_on_a_later_page_is_found_and_an_unknown_answer_is_no_result() {
-    let page = |context: &str, status: &str| json!({"statuses": [{"id": 1, "context": context, "status": status}]});
-    let pages = [
-        ("/api/v1/repos/ada/shop/commits/c1/status?limit=100&page=1", 200, page("lint", "success")),
-        ("page=2", 200, page("test", "failure")),
-        ("page=3", 200, json!({"state": "pending", "statuses": null})),
-    ];
-    assert_eq!(read(Kind::Gitea, &pages), failed("test"));
-    assert!(read(Kind::Gitea, &[("page=1", 200, json!({"message": "sign in"}))]).is_err());
-    assert!(read(Kind::Gitea, &vec![("", 200, page("lint", "success")); 20]).unwrap_err().reason.contains("20 pages"));
-}
-
-#[test]
-fn a_wait_is_stuck_after_a_failure_or_when_it_has_become_too_long() {
-    let hold = |old: Option<&CiHold>, commit: &str, verdict: &Result<Verdict, Failure>, now: Timestamp| {
-        Polling::default().hold(old, commit, verdict, now)
-    };
-    let first = hold(None, "c1", &Ok(Verdict::Absent), minute(0));
-    let is_stuck = |commit, verdict, at| hold(first.as_ref(), commit, &verdict, minute(at)).map(|hold| hold.is_stuck);
-    assert_eq!(hold(first.as_ref(), "c1", &Ok(Verdict::Absent), minute(9)), first, "polling writes nothing");
-    assert_eq!(is_stuck("c1", Ok(Verdict::Absent), 10), Some(true));
-    assert_eq!(is_stuck("c2", Ok(Verdict::Absent), 10), Some(false));
-    assert_eq!([119, 120].map(|at| is_stuck("c1", running("test"), at)), [Some(false), Some(true)]);
-    assert_eq!(is_stuck("c1", Err(Failure::lasting("no right")), 0), Some(true));
-    assert_eq!(is_stuck("c1", Ok(Verdict::Passed), 500), None);
-    let names = ["a\x1b[2J", "b", "c", "d"].map(str::to_owned).to_vec();
-    let red = hold(None, "c1", &Ok(Verdict::Failed(names)), minute(0)).unwrap();
-    assert_eq!((red.reason.as_str(), red.is_stuck), ("its CI has failed: a, b, c and 1 more", true));
-}
-
-#[test]
-fn a_warning_at_gitea_is_a_failure() {
-    let warned = json!({"statuses": [{"id": 1, "context": "jenkins", "status": "warning"}]});
-    let pages = [("page=1", 200, warned), ("page=2", 200, json!({"statuses": null}))];
-    assert_eq!(read(Kind::Gitea, &pages), failed("jenkins"));
-}
-
-#[test]
-fn a_failed_run_is_not_replaced_by_a_skipped_one_or_by_one_for_another_event_or_branch() {
-    let run = |id: u64, event: &str, branch: &str, result: &str| {
-        let mut run = workflow(id, Some(result));
-        (run["event"], run["head_branch"]) = (json!(event), json!(branch));
-        run
-    };
-    for later in
-        [run(2, "push", "main", "skipped"), run(2, "schedule", "main", "success"), run(2, "push", "v1", "success")]
-    {
-        let runs = json!([run(1, "push", "main", "failure"), later]);
-        assert_eq!(github(json!([]), json!([job(1, "lint", Some("success"))]), runs), failed("CI"));
+    /// A list that is null is one that the token may not read.
+    fn github(statuses: Value, check_runs: Value, workflow_runs: Value) -> Result<Verdict, Failure> {
+        let page = |end, key: &str, list: Value| match list {
+            Value::Null => (end, 403, json!({"message": "Resource not accessible by personal access token"})),
+            list => (end, 200, json!({"total_count": 1, key: list})),
+        };
+        let pages = [
+            page("/api/v3/repos/ada/shop/commits/c1/status?per_page=100&page=1", "statuses", statuses),
+            page("/commits/c1/check-runs?per_page=100&page=1", "check_runs", check_runs),
+            page("/actions/runs?head_sha=c1&event=push&per_page=100&page=1", "workflow_runs", workflow_runs),
+        ];
+        read(Kind::GitHub, &pages)
     }
-    let jobs = json!([
-        {"id": 1, "name": "test", "status": "failed", "ref": "main"},
-        {"id": 2, "name": "test", "status": "success", "ref": "v1"},
-    ]);
-    assert_eq!(read(Kind::GitLab, &[("page=1", 200, jobs)]), failed("test"));
-}
 
-#[test]
-fn a_busy_forge_makes_a_wait_stuck_only_after_five_minutes_in_a_row() {
-    let busy = || Err(Failure::temporary("no answer"));
-    let (mut polling, mut hold) = (Polling::default(), None);
-    for (at, verdict, is_stuck) in [
-        (0, busy(), false),
-        (1, running("test"), false),
-        (20, busy(), false),
-        (24, busy(), false),
-        (25, busy(), true),
-        (26, running("test"), false),
-        (27, failed("test"), true),
-        (28, busy(), true),
-    ] {
-        hold = polling.hold(hold.as_ref(), "c1", &verdict, minute(at));
-        assert_eq!(hold.as_ref().unwrap().is_stuck, is_stuck, "minute {at}");
+    fn actions(jobs: Value, runs: Value) -> Result<Verdict, Failure> {
+        github(json!([]), jobs, runs)
     }
-    assert_eq!(hold.unwrap().reason, "its CI has failed: test");
+
+    fn state_of(conclusion: Option<&str>) -> &'static str {
+        if conclusion.is_some() { "completed" } else { "in_progress" }
+    }
+
+    fn job(id: u64, name: &str, conclusion: Option<&str>) -> Value {
+        json!({"id": id, "name": name, "status": state_of(conclusion), "conclusion": conclusion,
+            "check_suite": {"id": 5}, "app": {"id": 15368, "slug": "github-actions"}})
+    }
+
+    fn of_app(id: u64, conclusion: Option<&str>) -> Value {
+        with(job(id, "build", conclusion), "app", json!({"id": 18001, "slug": "circleci-checks"}))
+    }
+
+    fn run(id: u64, conclusion: Option<&str>) -> Value {
+        json!({"id": id, "name": "CI", "path": ".github/workflows/ci.yml@main", "workflow_id": 7, "check_suite_id": 5,
+            "event": "push", "head_branch": "main", "status": state_of(conclusion), "conclusion": conclusion})
+    }
+
+    #[test]
+    fn statuses_and_apps_name_no_event_and_count_but_skeps_own_statuses_do_not() {
+        let status = |context: &str, state: &str| json!([{"id": 1, "context": context, "state": state}]);
+        let (none, green) = (|| json!([]), || json!([run(1, Some("success"))]));
+        assert_eq!(github(status("jenkins", "success"), none(), none()), GREEN);
+        assert_eq!(github(status("skep/shop--fix", "success"), none(), none()), NO_CI);
+        assert_eq!(github(status("skep/shop", "failure"), none(), green()), GREEN);
+        assert_eq!(github(status("jenkins", "error"), none(), green()), failed("jenkins"));
+        assert_eq!(actions(json!([of_app(1, Some("timed_out"))]), green()), failed("build"));
+        assert_eq!(actions(json!([of_app(1, Some("a new word"))]), none()), running("build"));
+        assert_eq!(actions(json!([of_app(1, Some("skipped"))]), none()), NO_CI);
+        assert_eq!(actions(json!([of_app(2, Some("success")), of_app(1, Some("failure"))]), none()), GREEN);
+    }
+
+    #[test]
+    fn a_run_for_a_schedule_or_another_branch_neither_releases_a_commit_nor_holds_it() {
+        for (key, value) in [("event", "schedule"), ("event", "pull_request"), ("head_branch", "v1")] {
+            let other = |result| with(run(2, Some(result)), key, value);
+            let jobs = |result| json!([job(20, "stale", Some(result))]);
+            assert_eq!(actions(jobs("success"), json!([other("success")])), NO_CI, "{value}");
+            assert_eq!(actions(jobs("success"), json!([run(1, Some("failure")), other("success")])), failed("CI"));
+            assert_eq!(actions(jobs("failure"), json!([run(1, Some("success")), other("failure")])), GREEN);
+        }
+    }
+
+    #[test]
+    fn a_workflow_decides_for_its_jobs() {
+        let jobs = json!([job(1, "test", Some("success")), job(2, "test (nightly)", Some("failure"))]);
+        assert_eq!(actions(jobs, json!([run(1, Some("success"))])), GREEN, "the job has continue-on-error");
+        let jobs = json!([job(1, "test", Some("success"))]);
+        assert_eq!(actions(jobs, json!([run(1, None)])), running("CI"), "its next job has not begun");
+    }
+
+    #[test]
+    fn a_failed_run_is_replaced_by_a_later_run_but_not_by_a_skipped_run_or_a_namesake() {
+        let after_failure = |later| actions(json!([]), json!([later, run(1, Some("cancelled"))]));
+        assert_eq!(after_failure(run(8, Some("success"))), GREEN);
+        assert_eq!(after_failure(run(8, Some("skipped"))), failed("CI"));
+        assert_eq!(after_failure(with(run(8, Some("success")), "workflow_id", 9)), failed("CI"));
+    }
+
+    #[test]
+    fn a_token_needs_to_read_the_workflow_runs_if_actions_may_have_jobs() {
+        let refused = Err(Failure::lasting("the credentials may not read the results of CI (status 403)"));
+        assert_eq!(actions(Value::Null, json!([run(1, Some("success"))])), GREEN);
+        assert_eq!(actions(json!([of_app(1, Some("success"))]), Value::Null), GREEN);
+        assert_eq!(actions(json!([job(1, "stale", Some("success"))]), Value::Null), refused);
+        assert_eq!(actions(Value::Null, Value::Null), refused);
+        let limit = json!({"message": "API rate limit exceeded"});
+        let limited = [("page=1", 200, json!({"statuses": []})), ("page=1", 403, limit)];
+        assert!(read(Kind::GitHub, &limited).unwrap_err().is_temporary);
+    }
 }
 
-#[test]
-fn the_forge_is_asked_less_and_less_often_about_a_commit_in_trouble() {
-    let questions_in_second_hour = |verdict: Result<Verdict, Failure>| {
-        let (mut polling, mut count) = (Polling::default(), 0);
-        for now in (0..7200).step_by(30).map(Timestamp::from_secs) {
-            assert!(!polling.is_paused("c2", now));
-            if !polling.is_paused("c1", now) {
-                polling.hold(None, "c1", &verdict, now);
-                count += usize::from(now >= minute(60));
+mod gitlab {
+    use super::*;
+
+    /// `bridges` has the trigger jobs of each pipeline that skep must ask for.
+    fn gitlab(jobs: &[Value], pipelines: &[Value], bridges: &[(u64, &[Value])]) -> Result<Verdict, Failure> {
+        let ends = Vec::from_iter(bridges.iter().map(|(id, _)| format!("/pipelines/{id}/bridges?per_page=100&page=1")));
+        let mut pages = vec![
+            ("/api/v4/projects/ada%2Fshop/repository/commits/c1/statuses?per_page=100&page=1", 200, json!(jobs)),
+            ("/projects/ada%2Fshop/pipelines?sha=c1&per_page=100&page=1", 200, json!(pipelines)),
+        ];
+        pages.extend(ends.iter().zip(bridges).map(|(end, (_, jobs))| (end.as_str(), 200, json!(jobs))));
+        read(Kind::GitLab, &pages)
+    }
+
+    fn job(pipeline: u64, name: &str, status: &str) -> Value {
+        json!({"id": pipeline, "name": name, "status": status, "allow_failure": false, "ref": "main",
+            "pipeline_id": pipeline})
+    }
+
+    fn optional(job: Value) -> Value {
+        with(job, "allow_failure", true)
+    }
+
+    fn pipeline(id: u64, source: &str, status: &str) -> Value {
+        json!({"id": id, "project_id": 1, "sha": "c1", "ref": "main", "source": source, "status": status, "name": null})
+    }
+
+    fn trigger(name: &str, started: Value) -> Value {
+        json!({"id": 7, "name": name, "status": "success", "allow_failure": false, "downstream_pipeline": started})
+    }
+
+    #[test]
+    fn the_jobs_of_the_pipeline_count_unless_they_may_fail() {
+        let beside_test =
+            |other| gitlab(&[job(1, "test", "success"), other], &[pipeline(1, "push", "running")], &[(1, &[])]);
+        assert_eq!(beside_test(optional(job(1, "lint", "failed"))), GREEN);
+        assert_eq!(beside_test(optional(job(1, "ship", "manual"))), GREEN);
+        assert_eq!(beside_test(job(1, "skep/staging", "running")), GREEN);
+        assert_eq!(beside_test(job(1, "lint", "failed")), failed("lint"));
+        assert_eq!(beside_test(job(1, "later", "created")), running("later"));
+        assert_eq!(beside_test(job(1, "approve", "manual")), running("approve"));
+        assert_eq!(gitlab(&[], &[], &[]), NO_CI);
+        assert_eq!(gitlab(&[], &[pipeline(1, "push", "failed")], &[(1, &[])]), failed("pipeline 1"));
+    }
+
+    #[test]
+    fn only_the_last_pipeline_for_a_push_to_the_branch_and_outside_services_count() {
+        let (red, green) = (job(1, "test", "failed"), job(2, "test", "success"));
+        let after_red = |source, asked| {
+            let pipelines = [pipeline(2, source, "success"), pipeline(1, "push", "failed")];
+            gitlab(&[red.clone(), green.clone()], &pipelines, &[(asked, &[])])
+        };
+        assert_eq!(after_red("push", 2), GREEN);
+        for source in ["schedule", "web", "merge_request_event", "external"] {
+            assert_eq!(after_red(source, 1), failed("test"), "{source}");
+        }
+        let green = [green];
+        let after_skip = [pipeline(2, "schedule", "success"), pipeline(1, "push", "skipped")];
+        assert_eq!(gitlab(&green, &after_skip, &[(1, &[])]), NO_CI);
+        assert_eq!(gitlab(&green, &[pipeline(2, "external", "success")], &[]), GREEN);
+        let [job, pipeline] = [green[0].clone(), pipeline(2, "push", "success")].map(|it| with(it, "ref", "v1"));
+        assert_eq!(gitlab(&[job], &[pipeline], &[]), NO_CI);
+        let without_ci = [("page=1", 200, json!(green)), ("page=1", 403, json!({"message": "403 Forbidden"}))];
+        assert_eq!(read(Kind::GitLab, &without_ci), GREEN);
+    }
+
+    #[test]
+    fn a_child_pipeline_counts_although_its_trigger_job_has_succeeded() {
+        let with_bridges = |bridges: &[(u64, &[Value])]| {
+            gitlab(&[job(1, "backend", "success")], &[pipeline(1, "push", "success")], bridges)
+        };
+        let backend = |status| trigger("backend", pipeline(2, "parent_pipeline", status));
+        assert_eq!(with_bridges(&[(1, &[backend("failed")]), (2, &[])]), failed("backend"));
+        assert_eq!(with_bridges(&[(1, &[backend("running")]), (2, &[])]), running("backend"));
+        assert_eq!(with_bridges(&[(1, &[backend("success")]), (2, &[])]), GREEN);
+        assert_eq!(with_bridges(&[(1, &[optional(backend("failed"))])]), GREEN);
+        let nested = trigger("api", pipeline(3, "parent_pipeline", "failed"));
+        assert_eq!(with_bridges(&[(1, &[backend("success")]), (2, &[nested]), (3, &[])]), failed("api"));
+        let of_other_project = trigger("docs", pipeline(4, "pipeline", "failed"));
+        assert_eq!(with_bridges(&[(1, &[of_other_project, trigger("unstarted", Value::Null)])]), GREEN);
+    }
+}
+
+mod gitea {
+    use super::*;
+
+    const STATUSES: &str = "/api/v1/repos/ada/shop/commits/c1/status?limit=100&page=1";
+    const RUNS: &str = "/actions/runs?head_sha=c1&limit=100&page=1";
+
+    /// `runs` is `None` if skep must not ask for them, and null if this release of Gitea lacks them.
+    fn gitea(statuses: &[(&str, &str)], runs: Option<Value>) -> Result<Verdict, Failure> {
+        let statuses = statuses.iter().zip(1..).map(|((name, state), id)| status(id, name, state));
+        let mut pages = vec![
+            (STATUSES, 200, json!({"state": "pending", "statuses": Vec::from_iter(statuses)})),
+            ("page=2", 200, json!({"statuses": null})),
+        ];
+        match runs {
+            None => {}
+            Some(Value::Null) => pages.push((RUNS, 404, json!({}))),
+            Some(runs) => {
+                pages.push((RUNS, 200, json!({"total_count": 1, "workflow_runs": runs})));
+                pages.push(("page=2", 200, json!({"total_count": 1, "workflow_runs": []})));
             }
         }
-        count
-    };
-    let verdicts = [running("test"), failed("test"), Err(Failure::temporary("the server limits the rate of requests"))];
-    assert_eq!(verdicts.map(questions_in_second_hour), [120, 12, 12]);
+        read(Kind::Gitea, &pages)
+    }
+
+    fn status(id: u64, context: &str, state: &str) -> Value {
+        json!({"id": id, "context": context, "status": state})
+    }
+
+    #[test]
+    fn a_success_does_not_hide_a_failure_of_the_same_name() {
+        let namesakes = [("CI / test (push)", "failure"), ("CI / test (push)", "success")];
+        assert_eq!(gitea(&namesakes, Some(Value::Null)), failed("CI / test (push)"));
+    }
+
+    #[test]
+    fn a_status_counts_unless_it_names_another_event_than_a_push() {
+        for other in ["CI / test (pull_request)", "Stale / close (schedule)", "ci/woodpecker/cron/cleanup"] {
+            assert_eq!(gitea(&[(other, "success")], None), NO_CI, "{other}");
+            assert_eq!(gitea(&[(other, "failure"), ("ci/woodpecker/push/test", "success")], None), GREEN, "{other}");
+        }
+        assert_eq!(gitea(&[("jenkins (arm64)", "success")], None), GREEN);
+        assert_eq!(gitea(&[("jenkins", "warning")], None), failed("jenkins"));
+    }
+
+    #[test]
+    fn a_workflow_decides_for_its_jobs() {
+        let with_run = |run| gitea(&[("CI / build (push)", "success")], Some(json!([run])));
+        let run = json!({"id": 4, "path": "ci.yaml@refs/heads/main", "event": "push", "head_branch": "main",
+            "head_sha": "c1", "status": "in_progress"});
+        assert_eq!(with_run(run.clone()), running("ci.yaml"), "its next job has no status yet");
+        let passed = with(with(run, "status", "completed"), "conclusion", "success");
+        assert_eq!(with_run(passed.clone()), GREEN);
+        assert_eq!(with_run(with(passed, "head_branch", "fix")), NO_CI);
+        let of_forgejo = json!({"id": 4, "workflow_id": "ci.yaml", "event": "push", "prettyref": "main",
+            "commit_sha": "c1", "status": "failure"});
+        assert_eq!(with_run(of_forgejo), failed("ci.yaml"));
+    }
+
+    #[test]
+    fn a_failure_on_a_later_page_is_found_and_an_unknown_answer_is_no_result() {
+        let page = |context, state| json!({"statuses": [status(1, context, state)]});
+        let pages = [
+            (STATUSES, 200, page("lint", "success")),
+            ("page=2", 200, page("test", "failure")),
+            ("page=3", 200, json!({"state": "pending", "statuses": null})),
+        ];
+        assert_eq!(read(Kind::Gitea, &pages), failed("test"));
+        assert!(read(Kind::Gitea, &[("page=1", 200, json!({"message": "sign in"}))]).is_err());
+        let endless = vec![("", 200, page("lint", "success")); 40];
+        assert!(read(Kind::Gitea, &endless).unwrap_err().reason.contains("more than 40 requests"));
+    }
 }

@@ -148,8 +148,10 @@ async fn deploy(
 ) -> Result<Json<DeployReply>> {
     let Asked { requested, following, waits_for_ci } = asked(&admission, request, &query, &headers)?;
     let ready = prepare(&state, &admission, &name, &requested, &query, Purpose::Deploy).await?;
-    let hold =
-        if waits_for_ci { ci_hold(&admission.caller().role, &requested, &ready.commit, None).await } else { None };
+    let mut hold = None;
+    if waits_for_ci {
+        hold = ci_hold(&admission.caller().role, &requested, &ready.branch, &ready.commit).await;
+    }
     admission.check_again()?;
     let view = state.node().view()?;
     let (mut reply, files) = match (hold, revision_to_keep(&view, &name, &ready.commit)) {
