@@ -11,6 +11,7 @@ mod keys;
 mod lives;
 mod owner;
 mod ports;
+mod pushes;
 mod releases;
 mod sealed_copies;
 mod stacks;
