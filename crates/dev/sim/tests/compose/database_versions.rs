@@ -101,6 +101,13 @@ fn an_update_of_one_service_to_a_server_that_cannot_read_its_files_needs_the_lab
 }
 
 #[test]
+fn an_update_of_one_service_to_another_major_version_of_postgresql_is_refused() {
+    let mut swarm = deployed("postgres:17", "PG_MAJOR=17");
+    let refusal = update(&mut swarm, |spec| spec.task.container.image = "postgres:18".into()).map(drop);
+    assert!(format!("{refusal:?}").contains("cannot read the files of PostgreSQL 17"), "{refusal:?}");
+}
+
+#[test]
 fn a_deploy_warns_that_data_on_a_host_that_is_down_gets_no_snapshot() {
     let mut swarm = deployed("mariadb:11.4", "MARIADB_VERSION=11.4.2");
     let down = membership::down(swarm.view(), &node_id(1), "heartbeat failure", swarm.now);

@@ -33,16 +33,17 @@ pub fn role_of(view: &View, identity: &GitIdentity, now: Timestamp) -> std::resu
         GitIdentity::Owner => return Ok(Role::Admin),
         GitIdentity::Account { name, created_at } => {
             let account = view.get::<Account>(name).map(|stored| stored.spec);
-            ("account", account.filter(|account| account.created_at == *created_at).map(|account| &account.role))
+            ("account", account.filter(|account| account.created_at == *created_at).map(|account| account.role.clone()))
         }
         GitIdentity::Token { name, created_at } => {
             let is_valid =
                 |token: &&Token| token.created_at == *created_at && token.expires_at.is_none_or(|end| now < end);
-            ("token", view.get::<Token>(name).map(|stored| stored.spec).filter(is_valid).map(|token| &token.role))
+            let token = view.get::<Token>(name).map(|stored| stored.spec).filter(is_valid);
+            ("token", token.and_then(|token| crate::token::role(view, token)))
         }
     };
     let name = identity.name();
-    role.cloned().ok_or_else(|| format!("the {noun} {name}, which set it up, is no longer valid: set it up again"))
+    role.ok_or_else(|| format!("the {noun} {name}, which set it up, is no longer valid: set it up again"))
 }
 
 /// Checks a deploy from git before the repository is read.

@@ -34,32 +34,20 @@ struct Mismatch<'a> {
     mount: HomedMount,
     of_files: u32,
     of_image: u32,
+    /// Says that the image cannot read the files.
+    fact: String,
 }
 
 impl<'a> Mismatch<'a> {
     fn of(change: ImageChange<'a>) -> Option<Self> {
-        let ImageChange { spec, database, mount, of_data, of_image } = change;
-        let (of_files, of_image) = database.major_in(of_data).zip(database.major_in(of_image))?;
-        (database.is_bound_to_major() && of_files != of_image).then_some(Self {
-            spec,
-            database,
-            mount,
-            of_files,
-            of_image,
-        })
+        let (of_files, of_image) = change.other_major()?;
+        let fact = change.says_other_major((of_files, of_image));
+        let ImageChange { spec, database, mount, .. } = change;
+        Some(Self { spec, database, mount, of_files, of_image, fact })
     }
 
     fn refusal(&self, advice: &str) -> Denied {
-        Denied::BadRequest(format!("nothing was deployed, because {}.\n{advice}", self.fact()))
-    }
-
-    fn fact(&self) -> String {
-        let Self { spec, database, mount, of_files, of_image } = self;
-        let server = database.name();
-        format!(
-            "{} would run {server} {of_image}, which cannot read the files of {server} {of_files} in {}",
-            spec.name, mount.name
-        )
+        Denied::BadRequest(format!("nothing was deployed, because {}.\n{advice}", self.fact))
     }
 }
 
@@ -82,7 +70,7 @@ pub(super) fn plan(
         if !is_confirmed && !request.facts.is_plan {
             return Err(mismatch.refusal("`skep deploy --yes` moves the data to the new version"));
         }
-        let Mismatch { spec, database, mount, of_files, of_image } = mismatch;
+        let Mismatch { spec, database, mount, of_files, of_image, .. } = mismatch;
         effects.changes.push(format!(
             "{} moves from {} {of_files} to {of_image}. It is closed to its clients while its data is dumped and loaded, \
              which needs room for a second copy of {}. Your edits of its postgresql.conf and pg_hba.conf start anew.",
@@ -105,7 +93,7 @@ pub(super) fn check_rollback(request: &Request<'_>, present: &Present<'_>, conte
             return Err(Denied::BadRequest(format!(
                 "nothing was rolled back, because {}.\nAdd --with-data to return to the data from before the upgrade, \
                  or deploy that image to take the present data along",
-                mismatch.fact()
+                mismatch.fact
             )));
         }
     }

@@ -110,6 +110,19 @@ impl<'a> ImageChange<'a> {
         })
     }
 
+    /// Returns the major versions of the files and of the image, if they differ and the server reads only its own.
+    pub(in crate::kinds) fn other_major(&self) -> Option<(u32, u32)> {
+        let (of_files, of_image) = self.database.major_in(self.of_data).zip(self.database.major_in(self.of_image))?;
+        (self.database.is_bound_to_major() && of_files != of_image).then_some((of_files, of_image))
+    }
+
+    pub(in crate::kinds) fn says_other_major(&self, (of_files, of_image): (u32, u32)) -> String {
+        let (service, server, volume) = (&self.spec.name, self.database.name(), &self.mount.name);
+        format!(
+            "{service} would run {server} {of_image}, which cannot read the files of {server} {of_files} in {volume}"
+        )
+    }
+
     pub(in crate::kinds) fn unsupported_step(&self) -> Option<UnsupportedStep> {
         self.database.unsupported_step(self.of_data, self.of_image)
     }

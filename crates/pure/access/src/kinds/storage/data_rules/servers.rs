@@ -18,12 +18,16 @@ pub(super) fn check(
 ) -> Result<()> {
     let Some(old) = swarm.earlier(spec).filter(|_| swarm.revision_of(spec).is_none()) else { return Ok(()) };
     let Some(change) = ImageChange::of(request, Some(old), None, spec)? else { return Ok(()) };
-    let Some(step) = change.unsupported_step() else { return Ok(()) };
-    // A return to the earlier C library mends indexes that were not built again.
-    if swarm.is_rollback_of_service && matches!(step, UnsupportedStep::OtherLibrary { .. }) {
-        return Ok(());
-    }
-    let (fact, advice) = change.explain(&step, None);
+    let (fact, advice) = match (change.other_major(), change.unsupported_step()) {
+        (Some(versions), _) => {
+            let advice = "Name that image in a Compose file: `skep deploy` moves the data to the new version";
+            (change.says_other_major(versions), advice.to_owned())
+        }
+        // A return to the earlier C library mends indexes that were not built again.
+        (None, Some(UnsupportedStep::OtherLibrary { .. })) if swarm.is_rollback_of_service => return Ok(()),
+        (None, Some(step)) => change.explain(&step, None),
+        (None, None) => return Ok(()),
+    };
     match findings.missing_consent(spec, &change.mount.name) {
         Some(consent) => {
             let outcome = findings.outcome(spec);
