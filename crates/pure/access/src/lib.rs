@@ -73,6 +73,7 @@ pub use kinds::cluster::proxy::with_credentials as proxy_settings_with_credentia
 pub use kinds::cluster::quotas::quota_rows;
 pub use kinds::recovery::backup_target::{NO_BACKUP_TARGET, REHEARSAL};
 pub use kinds::recovery::key_change::{KeyResult, KeyWork};
+pub use kinds::recovery::restores::lagging_state::ahead_of_state;
 pub use kinds::recovery::restores::recovery::{OtherTarget, RecoveryChoice, StateChoice};
 pub use kinds::recovery::restores::{database_test, snapshot_path, snapshot_to_read, why_not_loadable};
 pub use kinds::recovery::transfers::former_names::former_names;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use skep_access::{Listing, RecoveryChoice};
+use skep_access::{Listing, RecoveryChoice, ahead_of_state};
 use skep_model::data::backup::{
     BackupHistory, BackupRun, BackupTarget, Details, Recovery, RecoveryKey, RecoveryStep, SWARM_STATE, Snapshot,
     Target, TargetSlot, Work,
@@ -284,6 +284,10 @@ impl<'a> Draft<'a> {
         }
         self.plan.extend(choice.plan);
         self.recovery.missing.extend(choice.missing);
+        if let Some(source) = self.restorer.source.as_ref().filter(|source| source.until.is_none()) {
+            let ahead = ahead_of_state(self.old, &source.state, listings, &self.recovery.lineage, self.restorer.now);
+            self.recovery.missing.extend(ahead);
+        }
         for (name, copy) in skep_access::plain_copies(self.old) {
             let is_saved = listings.iter().any(|listing| listing.name == name && !listing.snapshots.is_empty());
             let sentences = if copy.is_of_service { &mut self.recovery.missing } else { &mut self.plan };
@@ -304,7 +308,8 @@ impl<'a> Draft<'a> {
         let plain = BTreeSet::from_iter(reports.flat_map(|it| &it.spec.servers).map(|server| server.name.as_str()));
         if !plain.is_empty() {
             self.plan.push(format!(
-                "Containers of `docker run` and `docker compose up` are in no backup: start {} again yourself.",
+                "Containers of `docker run` and `docker compose up` are in no backup, nor are their images: pull or build \
+                 those, and start {} again yourself.",
                 Vec::from_iter(plain).join(", ")
             ));
         }

@@ -1,11 +1,14 @@
 //! Lists all data in the swarm, and says for each item whether backups protect it. The list shows what would be lost if
 //! all hosts died now.
 
+use std::collections::BTreeSet;
+
 use skep_access::{PlainCopy, data_without_home, database_test, plain_copies, why_not_loadable};
-use skep_model::data::backup::{BackupHistory, IMAGES, SWARM_STATE, Snapshot, TEST_PERIOD, TargetSlot};
-use skep_model::data::volume::Volume;
+use skep_model::data::backup::{BackupHistory, BackupRun, IMAGES, SWARM_STATE, Snapshot, TEST_PERIOD, TargetSlot};
 use skep_model::data::volume::claims::split_volume_name;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::data::volume::{HostVolumes, Volume};
+use skep_model::deploys::stack::{Outcome, Stack};
 use skep_model::monitoring::overview::{BackupRow, BackupStatus, DataKind, DataRow, ProtectionLevel};
 use skep_model::resource::Stored;
 use skep_model::time::in_words;
@@ -47,6 +50,13 @@ pub fn status(view: &View, now: Timestamp) -> BackupStatus {
     if view.backup_target(TargetSlot::First).is_none() {
         notes.push("The swarm has no backup target: `skep backup target set URL` sets one.".to_owned());
     }
+    let plain = view.all::<HostVolumes>().flat_map(|report| &report.spec.servers).map(|server| server.name.as_str());
+    let plain = Vec::from_iter(BTreeSet::from_iter(plain)).join(", ");
+    if !plain.is_empty() && view.backup_target(TargetSlot::First).is_some() {
+        notes.push(format!(
+            "Of plain containers, only the volumes are saved, and neither settings nor images: {plain}."
+        ));
+    }
     for slot in TargetSlot::BOTH {
         let is_append_only = view.backup_history(slot, SWARM_STATE).is_some_and(|history| history.is_append_only);
         let target = view.backup_target(slot).filter(|_| is_append_only);
@@ -87,7 +97,14 @@ fn saved(view: &View, name: &str, kind: DataKind, is_taken_along: bool, now: Tim
     } else if second.failing {
         (ProtectionLevel::Failing, format!("In the second target: {}", second.summary))
     } else if first.last_good.is_none() {
-        (ProtectionLevel::Pending, "It has no backup yet: `skep backup now` makes one.".to_owned())
+        let is_running =
+            view.all::<BackupRun>().any(|run| !run.status.stage.has_ended() && run.status.parts.contains_key(name));
+        let note = if is_running {
+            "Its first backup is under way."
+        } else {
+            "It has no backup yet: `skep backup now` makes one."
+        };
+        (ProtectionLevel::Pending, note.to_owned())
     } else if second.last_good.is_none() && view.backup_target(TargetSlot::Second).is_some() {
         (ProtectionLevel::Pending, "The second target has no backup of it yet: `skep backup now` makes one.".to_owned())
     } else if let Some(interrupted) =
@@ -222,10 +239,29 @@ fn unless_on_own_disk(view: &View, mut row: DataRow) -> DataRow {
     row
 }
 
+/// Returns the stacks whose release a recovery would not have.
+fn deployed_since_backup(view: &View, now: Timestamp) -> Vec<&str> {
+    let Some(last) = last_good(view, SWARM_STATE) else { return Vec::new() };
+    let lasting =
+        view.all::<Stack>().filter(|it| view.as_preview(it.name).is_none() && view.sealed_copy_of(it.name).is_none());
+    let unsaved = lasting.filter(|stack| {
+        let ended = stack.status.ended.get(&stack.spec.wanted);
+        ended.is_some_and(|ended| ended.outcome == Outcome::Deployed && last.moment < ended.at && ended.at <= now)
+    });
+    unsaved.map(|stack| stack.name).collect()
+}
+
 /// The swarm's state, and the images that only the nodes have.
 fn of_state(view: &View, now: Timestamp) -> Vec<DataRow> {
     let is_taken_along = view.all::<BackupHistory>().any(|history| history.spec.schedule.is_some());
-    let state = unless_on_own_disk(view, saved(view, SWARM_STATE, DataKind::State, is_taken_along, now));
+    let mut state = saved(view, SWARM_STATE, DataKind::State, is_taken_along, now);
+    let unsaved_stacks = deployed_since_backup(view, now);
+    if state.protection == ProtectionLevel::Protected && !unsaved_stacks.is_empty() {
+        state.protection = ProtectionLevel::Pending;
+        state.note =
+            format!("It lacks the last deploy of {}, which is being saved with its images.", unsaved_stacks.join(", "));
+    }
+    let state = unless_on_own_disk(view, state);
     let details = last_good(view, SWARM_STATE).map(|last| &last.details);
     let mut rows = Vec::new();
     if let Some(details) = details.filter(|details| !details.images.is_empty()) {

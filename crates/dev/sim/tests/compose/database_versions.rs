@@ -101,6 +101,13 @@ fn an_update_of_one_service_to_a_server_that_cannot_read_its_files_needs_the_lab
 }
 
 #[test]
+fn an_update_of_one_service_is_judged_also_if_it_names_a_tag_whose_image_has_a_digest() {
+    let mut swarm = deployed("mariadb:11.4", "MARIADB_VERSION=11.4.2");
+    let refusal = update(&mut swarm, |spec| spec.task.container.image = "built/mariadb:10.6".into()).map(drop);
+    assert!(format!("{refusal:?}").contains("from 11.4 to 10.6"), "{refusal:?}");
+}
+
+#[test]
 fn an_update_of_one_service_to_another_major_version_of_postgresql_is_refused() {
     let mut swarm = deployed("postgres:17", "PG_MAJOR=17");
     let refusal = update(&mut swarm, |spec| spec.task.container.image = "postgres:18".into()).map(drop);

@@ -12,6 +12,7 @@ mod lives;
 mod owner;
 mod ports;
 mod pushes;
+mod recoveries;
 mod releases;
 mod sealed_copies;
 mod stacks;

@@ -224,8 +224,9 @@ impl Swarm {
                             }
                             false => database_variables,
                         };
-                        let found =
-                            FoundImage { volumes: Vec::from_iter(volume), database_variables, ..FoundImage::default() };
+                        let digest = query.image.path.starts_with("built/").then(|| format!("sha256:{:064}", 1));
+                        let volumes = Vec::from_iter(volume);
+                        let found = FoundImage { digest, volumes, database_variables, ..FoundImage::default() };
                         facts.images.insert(query, Ok(found));
                     }
                 }

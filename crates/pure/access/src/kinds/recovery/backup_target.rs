@@ -88,8 +88,8 @@ pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Ad
     if present.is_none() && slot.is_first() && requested.schedule.is_empty() {
         warnings.push("Volumes are backed up daily; --schedule changes that.".to_owned());
     }
-    if slot.is_first() && (replaced.is_some() || present.is_none_or(|present| present.schedule.is_none())) {
-        warnings.extend(uploads::of_target(view, &wanted));
+    if replaced.is_some() || present.is_none_or(|present| slot.is_first() && present.schedule.is_none()) {
+        warnings.extend(uploads::of_target(view, slot, &wanted));
     }
     warnings.extend(pitfalls(view, slot, &wanted));
 

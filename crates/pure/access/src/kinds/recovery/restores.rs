@@ -6,6 +6,7 @@
 
 mod choose;
 mod database_test;
+pub(crate) mod lagging_state;
 pub(crate) mod recovery;
 mod renamed;
 mod source;

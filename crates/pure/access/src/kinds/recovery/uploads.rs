@@ -15,8 +15,9 @@ use crate::plain_copies;
 use crate::volume_use::{left_out_of_backups, written_mounts};
 
 /// Returns the sentences on the volumes that get their first backup in this target.
-pub(super) fn of_target(view: &View, target: &BackupTarget) -> Vec<String> {
-    if target.schedule.is_none() {
+pub(super) fn of_target(view: &View, slot: TargetSlot, target: &BackupTarget) -> Vec<String> {
+    let first = view.backup_target(TargetSlot::First).filter(|_| !slot.is_first()).map_or(target, |stored| stored.spec);
+    if first.schedule.is_none() {
         return Vec::new();
     }
     let left_out = left_out_of_backups(view);
@@ -33,18 +34,29 @@ pub(super) fn of_target(view: &View, target: &BackupTarget) -> Vec<String> {
     // The largest take longest to be measured.
     volumes.sort_by_key(|(bytes, ..)| std::cmp::Reverse(bytes.unwrap_or(u64::MAX)));
     let names = Vec::from_iter(volumes.into_iter().map(|(bytes, name, folder)| {
-        let facts = Vec::from_iter(folder.into_iter().chain(bytes.map(format_bytes)));
-        if facts.is_empty() { name } else { format!("{name} ({})", facts.join(", ")) }
+        // A host measures a new volume at once, before its services have written to it.
+        let size = bytes.filter(|bytes| *bytes > 0).map_or_else(|| "not measured yet".to_owned(), format_bytes);
+        format!("{name} ({})", Vec::from_iter(folder.into_iter().chain([size])).join(", "))
     }));
     let when = if target.was_empty { "within a minute" } else { "at its due time, or with `skep backup now`" };
     vec![
-        format!("The first backup begins {when}. It uploads {}.", names.join(", ")),
+        format!(
+            "The first backup begins {when}. It uploads {}, and the images that no registry has.",
+            names.join(", ")
+        ),
         "`skep backup policy VOLUME --schedule off` leaves a volume out.".to_owned(),
     ]
 }
 
 fn bytes_of(view: &View, volume: &Stored<'_, Volume>) -> Option<u64> {
     view.get::<HostVolumes>(volume.status.home.node()?.as_str())?.spec.volumes.get(volume.name)?.bytes
+}
+
+/// Returns the sentence on a volume whose backups were off, and are not by its new policy.
+pub(in crate::kinds) fn of_resumed(view: &View, name: &str) -> Option<String> {
+    let (target, volume) = (view.backup_target(TargetSlot::First)?, view.get::<Volume>(name)?);
+    let size = bytes_of(view, &volume).map(|bytes| format!(" ({})", format_bytes(bytes))).unwrap_or_default();
+    Some(format!("{name}{size} is backed up to {} from now on.", target.spec.target))
 }
 
 /// Returns a sentence for each folder of the host that is backed up because of this spec. Unlike a new volume, such a

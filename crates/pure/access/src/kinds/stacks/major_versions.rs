@@ -109,7 +109,8 @@ fn examine(request: &Request<'_>, mismatch: &Mismatch<'_>) -> Result<Vec<Upgrade
     };
     let examination = answer.as_ref().map_err(|reason| {
         mismatch.refusal(&format!(
-            "Version {} must dump the data, but does not answer: {reason}. See `skep explain {service}`",
+            "Version {0} must dump the data, but does not answer: {reason}. Deploy version {0} first, or see `skep explain \
+             {service}`",
             mismatch.of_files
         ))
     })?;

@@ -45,11 +45,17 @@ fn variables_of_image<'a>(facts: &'a Facts, container: &ContainerSpec) -> Result
     if let Some(found) = found_image(facts, &image) {
         return Ok(&found.database_variables);
     }
-    let mut queries = [true, false].map(|is_on_nodes| ImageQuery { image: image.clone(), is_on_nodes }).into_iter();
-    match queries.find(|query| !facts.images.contains_key(query)) {
-        Some(query) => Err(Denied::Lacks(FactRequest::LookUpImages([(query, container.pull_auth.clone())].into()))),
-        None => Ok(&[]),
+    for query in [true, false].map(|is_on_nodes| ImageQuery { image: image.clone(), is_on_nodes }) {
+        match facts.images.get(&query) {
+            // The answer may have a digest although the spec names only a tag.
+            Some(Ok(found)) => return Ok(&found.database_variables),
+            Some(Err(_)) => {}
+            None => {
+                return Err(Denied::Lacks(FactRequest::LookUpImages([(query, container.pull_auth.clone())].into())));
+            }
+        }
     }
+    Ok(&[])
 }
 
 /// Returns the mount with the files of a database, if those exist.

@@ -8,6 +8,7 @@ use skep_model::Timestamp;
 use skep_model::data::backup::{BackupHistory, BackupTarget, Protection, SWARM_STATE, TargetSlot, USUAL_SCHEDULE};
 use skep_model::data::volume::Home;
 use skep_model::data::volume::mounts::FOLDER_LABEL;
+use skep_model::deploys::stack::{DataStep, Stack};
 use skep_model::resource::Resource;
 use skep_model::schedule::CLOCK_MARGIN;
 use skep_model::schedule::Schedule;
@@ -69,7 +70,17 @@ pub(super) fn note_replaced_data(scene: &mut Scene<'_>) {
     let replaced =
         scene.records.iter().filter(|volume| volume.is_getting_other_data() && scene.view.has_full_backups());
     for name in Vec::from_iter(replaced.map(|volume| volume.name.clone())) {
-        scene.histories.edit(&name).note_other_data();
+        let is_converted = scene
+            .view
+            .all::<Stack>()
+            .filter_map(|stack| scene.view.coming_revision(stack.name))
+            .any(|coming| matches!(&coming.data_step, DataStep::Convert(volumes) if volumes.contains_key(&name)));
+        let history = scene.histories.edit(&name);
+        history.note_other_data();
+        // The earlier version's test says nothing about the new server's files.
+        if is_converted {
+            history.database_tests.opened = None;
+        }
     }
 }
 
