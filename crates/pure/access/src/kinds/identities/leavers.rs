@@ -93,7 +93,7 @@ fn foreign_tokens(request: &Request<'_>, name: &str, old: &Role, new: Option<&Ro
     })
 }
 
-/// A branch is deployed in the role of whoever set that up. The remover's role may be higher, so it is not handed over.
+/// A branch is read in the role of whoever set that up. The remover's role may be higher, so it is not handed over.
 pub(in crate::kinds) fn stopped_branches(view: &View, account: Option<&str>, tokens: &[&str]) -> Vec<String> {
     let has_ended = |identity: &GitIdentity| match identity {
         GitIdentity::Owner => false,
