@@ -10,7 +10,7 @@ use skep_access::{Deployment, StackRollback, rollback_target, stack_basis};
 use skep_compose::Problem;
 use skep_model::deploys::stack::keys::{key_in, key_in_line};
 use skep_model::deploys::stack::request::StackRequest;
-use skep_model::deploys::stack::variables::{Variables, differences};
+use skep_model::deploys::stack::variables::{StackVariable, Variables, differences};
 use skep_model::deploys::stack::{Revision, Source};
 use skep_store::View;
 use skep_translate::{Bundle, local_variables, monitor_of};
@@ -32,7 +32,7 @@ pub fn roll_back(view: &View, mut rollback: StackRollback) -> Result<StackRollba
         rollback.basis = stack_basis(view, &stack);
     }
     let mut source = target.source.clone();
-    if !kept.is_empty() {
+    if !kept.is_empty() || values.has_new_secret {
         let load = |variables: &Variables, names: &BTreeSet<String>| {
             let mut bundle = Bundle::default();
             (bundle.name, bundle.stack_variables) = (stack.clone(), variables.clone());
@@ -74,6 +74,8 @@ struct Values {
     kept_local: BTreeSet<String>,
     /// The variables that return to their old values on request, each with that value.
     given_up: Vec<(String, String)>,
+    /// True if one of those is secret now, and was not in the old revision.
+    has_new_secret: bool,
 }
 
 impl Values {
@@ -96,6 +98,7 @@ impl Values {
             kept_stored: BTreeSet::new(),
             kept_local: BTreeSet::new(),
             given_up: Vec::new(),
+            has_new_secret: false,
         };
         for name in Vec::from_iter(differences(&old_stored, &values.stored).iter().map(|it| it.0.to_owned())) {
             let old = old_value(&name);
@@ -103,12 +106,14 @@ impl Values {
                 values.kept_stored.insert(name);
                 continue;
             }
-            // A variable that has become secret stays so.
+            // A variable that has become secret stays so, also if its old value came from a file.
             let is_secret = values.stored.remove(&name).is_some_and(|variable| variable.is_secret);
-            if let Some(mut variable) = old_stored.get(&name).cloned() {
-                variable.is_secret |= is_secret && !variable.value.is_empty();
-                values.stored.insert(name.clone(), variable);
+            let mut restored = old_stored.get(&name).cloned();
+            if is_secret && !old.is_empty() && !restored.as_ref().is_some_and(|variable| variable.is_secret) {
+                restored = Some(StackVariable { value: old.clone(), is_secret });
+                values.has_new_secret = true;
             }
+            values.stored.extend(restored.map(|variable| (name.clone(), variable)));
             values.given_up.push((name, old));
         }
         let present_local = local_variables(present);

@@ -285,10 +285,11 @@ fn an_env_file_stands_for_dot_env_everywhere_and_never_falls_back_to_it() {
 
 #[test]
 fn a_variable_that_has_become_secret_stays_so_through_a_rollback() {
-    for consent in [Consent::default(), giving_up("API_KEY")] {
+    for (consent, expected) in [(Consent::default(), NEW), (giving_up("API_KEY"), OLD)] {
         let mut owner = after_two_releases(WEB);
         owner.change_variable("API_KEY", NEW, VariableChange { secret: true, ..VariableChange::default() });
         owner.roll_back(Some(1), consent).unwrap();
+        assert_eq!(owner.value("web", "API_KEY"), expected);
         assert_eq!(owner.container("web").env, ["MODE=of-1"]);
     }
 }
