@@ -30,7 +30,7 @@ pub struct RollbackFlags {
     #[arg(long)]
     with_data: bool,
     /// Do not ask before the data is replaced
-    #[arg(short = 'y', long = "yes", alias = "force", short_alias = 'f', requires = "with_data")]
+    #[arg(short = 'y', long = "yes", alias = "force", short_alias = 'f')]
     force: bool,
     /// Refuse the rollback if the stack has changed since the plan that printed this basis
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
