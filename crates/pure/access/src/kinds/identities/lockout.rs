@@ -1,5 +1,5 @@
-//! Keeps somebody who has signed in from closing the dashboard to all admins. The daemon's socket, and so SSH, can still
-//! do that, because it can also undo it.
+//! Keeps somebody who has signed in from closing the dashboard to all admins. The daemon's socket, and so SSH, can
+//! still do that, because it can also undo it.
 
 use std::time::Duration;
 

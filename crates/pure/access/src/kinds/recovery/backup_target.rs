@@ -1,6 +1,5 @@
 //! Sets and removes the swarm's backup target, which is the place where its backups are stored (ADR 0030).
 
-use super::uploads;
 use skep_model::data::backup::policy::SCHEDULE_LABEL;
 use skep_model::data::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target, TargetSlot, USUAL_SCHEDULE};
 use skep_model::error::Invalid;
@@ -12,6 +11,7 @@ use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{FactRequest, TargetContent};
 use crate::intent::TargetRequest;
+use crate::kinds::storage::backup_uploads;
 use crate::kinds::storage::volumes::check_has_homes;
 use crate::request::Request;
 use crate::target_address::is_same_place;
@@ -89,7 +89,7 @@ pub(crate) fn set(request: &Request<'_>, requested: &TargetRequest) -> Result<Ad
         warnings.push("Volumes are backed up daily; --schedule changes that.".to_owned());
     }
     if replaced.is_some() || present.is_none_or(|present| slot.is_first() && present.schedule.is_none()) {
-        warnings.extend(uploads::of_target(view, slot, &wanted));
+        warnings.extend(backup_uploads::of_target(view, slot, &wanted));
     }
     warnings.extend(pitfalls(view, slot, &wanted));
 

@@ -11,4 +11,3 @@ pub(crate) mod restores;
 pub(crate) mod standbys;
 pub(crate) mod transfers;
 pub(crate) mod undo;
-pub(crate) mod uploads;

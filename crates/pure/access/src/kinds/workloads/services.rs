@@ -159,7 +159,7 @@ pub(in crate::kinds) fn pitfalls(request: &Request<'_>, spec: &ServiceSpec) -> V
     warnings.extend(pods::pitfalls(view, spec));
     warnings.extend(automation::pitfalls(view, spec));
     warnings.extend(backup_target::warn_if_missing(view, spec));
-    warnings.extend(crate::kinds::recovery::uploads::of_new_folders(view, spec));
+    warnings.extend(crate::kinds::storage::backup_uploads::of_new_folders(view, spec));
     warnings.extend(crate::kinds::recovery::protections::warn_of_kept(view, spec));
     warnings.extend(warn_if_dashboard_gives_way(view, spec));
     warnings

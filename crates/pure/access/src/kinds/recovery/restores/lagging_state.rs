@@ -1,5 +1,5 @@
-//! Names the data that is ahead of a lost swarm's last state. The state is saved only after its images, so a server that
-//! dies soon after a deploy can leave backups of volumes whose release the state does not have.
+//! Names the data that is ahead of a lost swarm's last state. The state is saved only after its images, so a server
+//! that dies soon after a deploy can leave backups of volumes whose release the state does not have.
 
 use skep_model::Timestamp;
 use skep_model::data::backup::{IMAGES, Lineage, SWARM_STATE, Snapshot, dependable};

@@ -16,7 +16,7 @@ use skep_store::View;
 
 use super::comparison::Comparison;
 use super::findings::Findings;
-use crate::kinds::recovery::uploads;
+use crate::kinds::storage::backup_uploads;
 use crate::request::Request;
 use crate::volume_use::{policy_labels, written_mounts};
 
@@ -34,7 +34,7 @@ pub(super) fn check(request: &Request<'_>, swarm: &Comparison<'_>, spec: &Servic
         let mut after = before.clone();
         after.follow(&policy);
         if before.off.is_some() && after.off.is_none() {
-            findings.effects.extend(uploads::of_resumed(view, &mount.name));
+            findings.effects.extend(backup_uploads::of_resumed(view, &mount.name));
         }
         let (Some(loss), volume) = (before.loss_in(&after, target, request.facts.now), &mount.name) else { continue };
         match findings.missing_consent(spec, volume).filter(|_| is_return) {

@@ -15,7 +15,7 @@ use crate::plain_copies;
 use crate::volume_use::{left_out_of_backups, written_mounts};
 
 /// Returns the sentences on the volumes that get their first backup in this target.
-pub(super) fn of_target(view: &View, slot: TargetSlot, target: &BackupTarget) -> Vec<String> {
+pub(in crate::kinds) fn of_target(view: &View, slot: TargetSlot, target: &BackupTarget) -> Vec<String> {
     let first = view.backup_target(TargetSlot::First).filter(|_| !slot.is_first()).map_or(target, |stored| stored.spec);
     if first.schedule.is_none() {
         return Vec::new();
