@@ -139,7 +139,7 @@ fn an_operator_runs_a_stack_with_the_stock_cli_and_reaches_nothing_else() {
     );
 
     let streams =
-        ["exec docker service logs -f bank_web", "exec docker exec shop_web.1 sh -c 'echo started; sleep 1d'"];
+        ["exec docker service logs -f shop_web", "exec docker exec shop_web.1 sh -c 'echo started; sleep 1d'"];
     let mut streams = streams.map(|line| Following::start(shell.script(&script(line))));
     streams.iter().for_each(|stream| stream.await_text("started"));
     shell.sh("skep token rm ci").ok();

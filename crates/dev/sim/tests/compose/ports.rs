@@ -18,7 +18,7 @@ fn deploy(owner: &mut Owner, settings: &str) -> Result<String, String> {
 }
 
 fn ports(owner: &Owner) -> String {
-    let spec = &owner.swarm.view().find_service(&format!("{STACK}_app")).unwrap().spec;
+    let spec = &owner.swarm.view().find_service(&format!("{STACK}_app")).expect("the stack is deployed").spec;
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     Vec::from_iter(ports.map(|port| format!("{}:{}", port.host_text(), port.published_port))).join(" ")
 }
@@ -29,11 +29,12 @@ fn alerts(owner: &Owner) -> String {
 
 /// Changes the service as `docker service update` does.
 fn edit(owner: &mut Owner, change: impl FnOnce(&mut ServiceSpec)) {
-    let service = owner.swarm.view().find_service(&format!("{STACK}_app")).unwrap().clone();
+    let service = owner.swarm.view().find_service(&format!("{STACK}_app")).expect("the stack is deployed").clone();
     let mut spec = Box::new(service.spec.clone());
     change(&mut spec);
     let (reference, version, credentials) = (service.id.to_string(), service.meta.version, RegistryAuthFrom::Spec);
-    owner.write(&Intent::UpdateService { reference, version, spec, credentials, pin_image: false }).unwrap();
+    let update = Intent::UpdateService { reference, version, spec, credentials, pin_image: false };
+    owner.write(&update).expect("an admin may update the service");
 }
 
 #[test]

@@ -44,10 +44,15 @@ export function Accounts() {
       action("Reset", `the second factor of ${Name}`, "Its sessions end, and its password alone signs in.", () =>
         remove(url`/skep/accounts/${Name}/second-factor`),
       ),
-    action("Remove", Name, "Its sessions and its tokens end. Other tokens that reach its stacks are listed.", async () => {
-      const answer = await remove(url`/skep/accounts/${Name}?effect=1`);
-      showConsequences(`${Name} is removed`, await answer.json());
-    }),
+    action(
+      "Remove",
+      Name,
+      "Its sessions and its tokens end. Other tokens that reach its stacks are listed.",
+      async () => {
+        const answer = await remove(url`/skep/accounts/${Name}?effect=1`);
+        showConsequences(`${Name} is removed`, await answer.json());
+      },
+    ),
   ];
   return [
     heading(

@@ -39,7 +39,7 @@ pub(crate) fn remember(plan: &mut Plan, dirty: &Dirty) {
 #[cfg(test)]
 mod tests {
     use skep_model::services::service::{EndpointSpec, PortConfig};
-    use skep_store::Change;
+    use skep_store::{Batch, Change};
 
     use super::*;
     use crate::routing::Routing;
@@ -50,6 +50,7 @@ mod tests {
     fn the_sites_of_an_nginx_proxy_with_passwords_wait_for_the_owner_after_its_removal() {
         for (target, is_served) in [("/etc/nginx/htpasswd", false), ("/etc/nginx/certs", true)] {
             let mut world = swarm(1);
+            world.try_apply(Batch::new(world.now, vec![Change::Migrate]).needing(Format::FIFTH)).unwrap();
             let edge = world.create("edge", |spec| {
                 spec.task.container.image = "nginxproxy/nginx-proxy".into();
                 bind(spec, "/srv/edge");

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_kubeapi::catalog;
+use skep_model::admin::access::Role;
 use skep_store::View;
 
 use super::log::{ChangeLog, MAX_BYTES};
@@ -61,6 +62,7 @@ fn present_version(cluster: &Cluster) -> u64 {
 fn watch(cluster: &Cluster, plural: &str, selector: &str, version: u64) -> Vec<Value> {
     let query = Query([("labelSelector".to_owned(), vec![selector.to_owned()])].into());
     let target = Target::parse(cluster.view(), "GET", &format!("/api/v1/{plural}"), &query).unwrap().unwrap();
+    let target = Target { reader: Role::Admin, ..target };
     let mut cursor = Cursor::resume(version, &cluster.log, target, Shape::Whole).unwrap();
     let mut lines = String::new();
     while cursor.is_behind(cluster.view()) {
