@@ -11,6 +11,7 @@ use skep_model::data::volume::database;
 use skep_model::data::volume::mounts::{
     FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL, follows_homes, host_path, is_homeless, is_node_scoped,
 };
+use skep_model::deploys::stack::request::ServiceRequest;
 use skep_model::path::clean;
 use skep_model::services::service::{Mode, ServiceSpec};
 use skep_model::services::storage::data_folder;
@@ -79,8 +80,16 @@ fn keep_replicas_together(input: &Input<'_>, services: &mut [Service<'_>]) {
                 place,
                 format!("the replicas of {key} share the volume at {target}, so they run on one node. {remedy}"),
             );
-            service.requested.spec.labels.insert(REPLICAS_LABEL.to_owned(), "together".to_owned());
+            assume_sharing(&mut service.requested);
         }
+    }
+}
+
+/// Lets the replicas write to the same volumes, as they would on one host, unless the file has decided that itself.
+pub(crate) fn assume_sharing(requested: &mut ServiceRequest) {
+    if !requested.spec.labels.contains_key(REPLICAS_LABEL) {
+        requested.spec.labels.insert(REPLICAS_LABEL.to_owned(), "together".to_owned());
+        requested.is_sharing_assumed = true;
     }
 }
 

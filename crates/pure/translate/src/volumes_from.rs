@@ -2,7 +2,7 @@
 //! the node that holds these volumes.
 
 use skep_compose::Node;
-use skep_model::data::volume::mounts::{REPLICAS_LABEL, follows_homes};
+use skep_model::data::volume::mounts::follows_homes;
 use skep_model::deploys::stack::request::{ServiceRequest, VolumesFrom};
 use skep_model::path::clean;
 use skep_model::services::extras::volumes::is_mounted;
@@ -61,7 +61,7 @@ fn copy(input: &Input<'_>, item: &Node, source: ServiceRequest, requested: &mut 
         is_by_slot: is_in_same_task || !follows_homes(&source.spec),
     };
     if !from.is_by_slot && matches!(requested.spec.mode, Mode::Replicated { replicas: 2.. }) {
-        requested.spec.labels.entry(REPLICAS_LABEL.to_owned()).or_insert_with(|| "together".to_owned());
+        crate::homes::assume_sharing(requested);
     }
     let is_free = |target: &str| {
         let target = clean(target);

@@ -219,6 +219,22 @@ fn a_database_in_an_image_of_another_name_gets_its_new_password_and_no_unplanned
 }
 
 #[test]
+fn a_database_in_an_image_of_another_name_gets_a_second_replica_only_by_its_owners_label() {
+    let own = |deploy: serde_json::Value| {
+        let (volumes, environment) = ([format!("data:{DATABASE_FOLDER}")], ["POSTGRES_PASSWORD=old"]);
+        compose(json!({"db": {"image": "own-db:17", "volumes": volumes, "environment": environment, "deploy": deploy}}))
+    };
+    let mut running = Swarm::new(1);
+    assert_eq!(running.deploy(&own(json!({"replicas": 1}))), Outcome::Deployed);
+    for mut swarm in [Swarm::new(1), running] {
+        let refusal = swarm.submit(&own(json!({"replicas": 2})), Consent::default(), false).map(drop);
+        assert!(format!("{refusal:?}").contains("would be several database servers"), "{refusal:?}");
+        let labelled = own(json!({"replicas": 2, "labels": ["skep.volume.replicas=together"]}));
+        assert!(swarm.submit(&labelled, Consent::default(), false).is_ok());
+    }
+}
+
+#[test]
 fn a_dump_that_could_not_log_in_is_refused() {
     let mut services = mariadb("old");
     services["db"]["labels"] = json!({"skep.backup.consistency": "dump"});

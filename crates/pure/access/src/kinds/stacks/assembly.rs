@@ -69,6 +69,7 @@ pub(super) fn content(
             pins.fit_architectures(service, &earlier, &mut spec.task)?;
             members::inherit_volumes(&mut spec, service, &content);
             database_facts::recognise(request, &earlier, &mut spec.task.container);
+            database_facts::end_assumed_sharing(service, &mut spec);
             database_facts::keep_folder(request.facts, &earlier, &mut spec.task.container);
             let paths = database_facts::needed_volumes(&earlier, &spec.task.container, pin.volumes);
             volumes::add_of_image(&mut spec, &requested.name, &paths);

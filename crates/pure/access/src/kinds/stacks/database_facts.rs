@@ -1,9 +1,12 @@
 //! Adapts a deploy to the database server that an image has, and finds the databases whose image it changes.
 
-use skep_model::data::volume::database::{Database, mark_server};
+use skep_model::data::volume::database::{self, Database, mark_server};
+use skep_model::data::volume::mounts::REPLICAS_LABEL;
+use skep_model::deploys::stack::request::ServiceRequest;
 use skep_model::deploys::stack::{Content, StackService};
 use skep_model::path::clean;
 use skep_model::services::extras::volumes::is_mounted;
+use skep_model::services::service::ServiceSpec;
 use skep_model::services::task::ContainerSpec;
 use skep_store::Format;
 
@@ -26,6 +29,13 @@ pub(super) fn recognise(request: &Request<'_>, earlier: &[&StackService], contai
             let found = container.image.parse().ok().and_then(|image| found_image(request.facts, &image));
             found.into_iter().for_each(|found| mark_server(container, &found.database_variables));
         }
+    }
+}
+
+/// Only the owner's own label lets two database servers write to one volume.
+pub(super) fn end_assumed_sharing(requested: &ServiceRequest, spec: &mut ServiceSpec) {
+    if requested.is_sharing_assumed && database::mounts(&spec.task.container).next().is_some() {
+        spec.labels.remove(REPLICAS_LABEL);
     }
 }
 

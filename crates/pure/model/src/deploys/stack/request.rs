@@ -69,6 +69,9 @@ pub struct ServiceRequest {
     pub has_no_restart: bool,
     /// The file chose the order of rollbacks. Otherwise it is that of updates.
     pub has_own_rollback_order: bool,
+    /// The file does not say that the replicas may share their volumes. The spec's label for that is an assumption,
+    /// which ends if the image turns out to be a database's.
+    pub is_sharing_assumed: bool,
     /// See [`super::StackService::open_ports`].
     pub open_ports: std::collections::BTreeSet<u16>,
     /// Names of secrets, each with its place in the container.
