@@ -99,12 +99,14 @@ fn deploy_mariadb<'a>(swarm: &'a Swarm, consistency: &str) -> Project<'a> {
 }
 
 #[test]
-fn a_dump_of_mariadb_brings_back_no_dropped_database_and_refuses_a_server_with_tables() {
+fn a_dump_of_mariadb_brings_back_history_but_no_dropped_database_and_refuses_a_server_with_tables() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
     swarm.set_target("$PWD/target");
     let shop = deploy_mariadb(&swarm, "dump");
     let sql = |statement: &str| format!("docker exec shop_db.1 mariadb -Ne '{statement}'");
     swarm.sh(&sql("drop database shop; create database own; create table own.notes as select 7 as id")).ok();
+    let prices = "create table own.prices (cents int) with system versioning; insert into own.prices values (100)";
+    swarm.sh(&sql(&format!("{prices}; update own.prices set cents = 20"))).ok();
     shop.exits(0, &format!("skep backup now; {}", sql("insert into own.notes values (8)")));
 
     shop.sh("skep backup cat data dump >dump.sql; skep exec -T db mariadb <dump.sql").fails("this server has tables");
@@ -112,6 +114,7 @@ fn a_dump_of_mariadb_brings_back_no_dropped_database_and_refuses_a_server_with_t
     assert_eq!(swarm.sh(&sql("select sum(id) from own.notes")).ok(), "15");
     shop.exits(0, "skep backup restore data --yes");
     swarm.soon(&format!("echo [$({})]", sql(r#"select sum(id) from own.notes; show databases like "shop""#)), "[7]");
+    assert_eq!(swarm.sh(&sql("select sum(cents) from own.prices for system_time all")).ok(), "120");
 }
 
 #[test]

@@ -29,9 +29,10 @@ print_damage() {
         WHERE table_type = 'BASE TABLE' AND engine IS NULL AND table_rows IS NULL LIMIT 3" 2>/dev/null || true
 }
 
+# MariaDB 10.11 and later can dump the old rows of system-versioned tables. The other servers skip a `--loose` option.
 dump() {
     print_guard && as_admin "$(command -v mariadb-dump || command -v mysqldump)" -u root \
-        --all-databases --single-transaction --routines --events --hex-blob
+        --all-databases --single-transaction --routines --events --hex-blob --loose-dump-history
 }
 
 # Removes the databases that the image's first start has made, so that the dump alone decides.
