@@ -293,9 +293,9 @@ impl<'a> Draft<'a> {
             let sentences = if copy.is_of_service { &mut self.recovery.missing } else { &mut self.plan };
             if is_saved {
                 let new_name = if name == copy.volume { "" } else { " --as NAME" };
-                sentences.push(format!(
-                    "The volume {name} had no home, so it waits in the backups: `skep backup restore {name}{new_name}`."
-                ));
+                let target = if self.recovery.slot.is_first() { "" } else { " --second" };
+                let command = format!("skep backup restore {name}{new_name}{target}");
+                sentences.push(format!("The volume {name} had no home, so it waits in the backups: `{command}`."));
             } else if copy.policy.off.is_none() {
                 sentences.push(format!("The volume {name} is in no backup."));
             }

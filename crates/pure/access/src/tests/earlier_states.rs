@@ -1,7 +1,7 @@
 //! Tests of the commands that bring back a volume's old data, from a kept copy, a standby copy or a backup. Each
 //! command must warn or stop if newer data of the volume exists.
 
-use skep_model::data::backup::BackupHistory;
+use skep_model::data::backup::{BackupFailure, BackupHistory, TargetSlot};
 use skep_model::resource::Resource;
 
 use super::restores::{restore, snapshot};
@@ -17,7 +17,7 @@ fn with_states([copy, standby, saved]: [i64; 3]) -> Swarm {
     let mut saved = snapshot("saved", saved);
     saved.details.swarm = swarm.view().lineage().owner;
     swarm.save(DATA, saved.clone());
-    let target_since = swarm.view().backup_target(skep_model::data::backup::TargetSlot::First).unwrap().meta.created_at;
+    let target_since = swarm.view().backup_target(TargetSlot::First).unwrap().meta.created_at;
     let history = BackupHistory { last_good: Some(saved), target_since, ..BackupHistory::default() };
     swarm.change(swarm.view().put(Resource::new(DATA, history)));
     swarm
@@ -66,6 +66,22 @@ fn a_restore_of_data_that_is_in_use_only_mentions_the_newer_standby() {
     let mut swarm = with_states([1, 3, 2]);
     let told = swarm.ask(ADMIN, &restore(DATA, |_| ())).unwrap().reply.warnings.join(" ");
     assert!(told.contains("has a NEWER state: a standby"), "{told}");
+}
+
+#[test]
+fn a_restore_mentions_the_second_targets_snapshot_only_if_the_first_has_missed_that_backup() {
+    for has_missed in [false, true] {
+        let mut swarm = with_states([1, 1, 2]);
+        let first = swarm.view().backup_history(TargetSlot::First, DATA).unwrap().clone();
+        let second = BackupHistory { last_good: Some(snapshot("later", 3)), ..first.clone() };
+        swarm.change(swarm.view().put(Resource::new(&TargetSlot::Second.history_name(DATA), second)));
+        let failure =
+            BackupFailure { at: first.target_since, reason: "it is away".into(), attempts: 1, retry_at: None };
+        let first = BackupHistory { failure: has_missed.then_some(failure), ..first };
+        swarm.change(swarm.view().put(Resource::new(DATA, first)));
+        let told = swarm.ask(ADMIN, &restore(DATA, |_| ())).unwrap().reply.warnings.join(" ");
+        assert_eq!(told.contains("at the second target"), has_missed, "{told}");
+    }
 }
 
 #[test]

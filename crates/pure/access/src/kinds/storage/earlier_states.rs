@@ -161,9 +161,11 @@ pub(crate) fn name_newer(
         });
         states.extend(related.filter(|it| !it.is_hollow()).map(|it| EarlierState::of_snapshot(slot, it)));
     }
+    let has_missed_backup =
+        listed.and_then(|(slot, _)| view.backup_history(slot, name)).is_some_and(|history| history.failure.is_some());
     let is_same_backup = |state: &EarlierState| {
         let is_of_other = listed.is_some_and(|(slot, _)| state.kind == StateKind::Snapshot(slot.other()));
-        is_of_other && state.moment.since(moment) < SAME_BACKUP
+        is_of_other && !has_missed_backup && state.moment.since(moment) < SAME_BACKUP
     };
     let volume = view.get::<Volume>(name);
     let home = volume.as_ref().and_then(|it| it.status.home.node()).map(|node| hostname(view, node));
