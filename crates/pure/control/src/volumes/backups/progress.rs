@@ -12,12 +12,14 @@ use super::run::{CANCELLED, GivenUp, HOST_AWAITED, Run, Scene};
 use super::{restore, set_aside};
 use crate::volumes::record::report;
 
+const TARGET_REPLACED: &str = "the backup target was replaced or removed meanwhile";
+
 pub(super) fn advance(scene: &mut Scene<'_>, run: &mut Run) {
     if run.status.parts.is_empty() {
         return restore::await_homes(scene, run);
     }
     if run.status.target_since != scene.target_since && !run.spec.is_local {
-        return fail_all(scene, run, "the backup target was replaced or removed meanwhile");
+        return fail_all(scene, run, TARGET_REPLACED);
     }
     let is_restore = matches!(run.spec.work, Work::Restore { .. });
     for (name, part) in run.status.parts.clone() {
@@ -149,6 +151,8 @@ pub(super) fn fail(scene: &mut Scene<'_>, run: &mut Run, name: &str, reason: &st
         (Work::Restore { .. } | Work::SaveSetAside(_), None)
         | (Work::RestorePath { .. } | Work::RestoreImages(_) | Work::DatabaseTest(_), _) => {}
         (Work::Backup(_) | Work::Upkeep(_), _) if run.spec.is_cancelled || run.spec.is_local => {}
+        // The histories are about the present target, of which this says nothing.
+        (Work::Backup(_) | Work::Upkeep(_), _) if reason == TARGET_REPLACED => {}
         (Work::Backup(_), _) => scene.histories.note_failed_backup(name, reason, now),
         (Work::Upkeep(_), _) => scene.histories.note_failed_upkeep(name, reason, now),
     }

@@ -389,12 +389,14 @@ fn a_snapshot_has_its_volumes_policy() {
 }
 
 #[test]
-fn a_run_fails_when_its_target_is_replaced() {
+fn a_run_fails_when_its_target_is_replaced_and_does_not_count_against_the_new_one() {
     let mut world = swarm_with_target(2);
     world.database("db", "data", |_| {});
     world.back_up("run", "data");
     world.set_target("/elsewhere", None);
     assert_eq!(world.run("run").failures["data"], "the backup target was replaced or removed meanwhile");
+    let history = world.view().backup_history(skep_model::data::backup::TargetSlot::First, "data");
+    assert!(history.is_none_or(|history| history.failure.is_none()));
 }
 
 #[test]
