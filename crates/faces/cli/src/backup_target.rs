@@ -188,8 +188,8 @@ async fn put_key_when_idle(api: &Api, request: &KeyChange) -> anyhow::Result<Tar
             Err(error) if refusal(&error) == Some(StatusCode::CONFLICT) => {
                 if !std::mem::replace(&mut has_told, true) {
                     eprintln!(
-                        "Waiting until the target is idle: `skep backup status` shows its work. If that is another \
-                         change of the key, this key replaces the one that it has printed."
+                        "Waiting until the target is idle: `skep backup status` shows its work. If another command \
+                         changes the key too, keep both keys: the swarm has that of the command that ends last."
                     );
                 }
                 tokio::time::sleep(PAUSE).await;
