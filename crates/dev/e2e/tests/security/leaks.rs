@@ -61,7 +61,8 @@ skep proxy set $ACME.caserver=http://$DEAD $ACME.eab.kid=a $ACME.eab.hmacencoded
 cd bank; echo $M-file >key; echo $M-conf >conf; printf "KEY=$M-variable\nCOLOUR=$M-plain\n" >.env; skep deploy -d
 cd bank; echo $M-other >key; skep deploy -d
 skep env set -p later --secret KEY=$M-kept; skep preview enable -p bank --domain try.test
-cd bank; skep env set --preview all --secret KEY=$M-preview COLOUR=$M-red; skep deploy -d --preview a db
+cd bank; skep env set --preview all COLOUR=$M-red
+cd bank; skep env set --preview all --secret KEY=$M-preview; skep deploy -d --preview a db
 echo $M-plain | docker secret create plain -
 echo "{{ $M }}" | docker secret create --template-driver golang template -
 echo '{{ secret "plain" | secret }}' | docker config create --template-driver golang template -
