@@ -23,7 +23,7 @@ pub(crate) struct CiMemory {
     differing: Option<(String, CommitFiles)>,
 }
 
-/// One look at the branch of a stack that waits for CI.
+/// The context for asking the forge about the commits of a stack that waits for CI.
 pub(crate) struct CiLook<'a> {
     pub(crate) deployer: &'a Deployer,
     pub(crate) reader: &'a Author,

@@ -41,8 +41,8 @@ struct Known {
     asked_at: Timestamp,
 }
 
-/// One search for a green commit. The caller asks the forge about each [`Self::question`], and passes the result to
-/// [`Self::answer`].
+/// Searches a branch for its newest green commit. The caller asks the forge about each [`Self::question`], and passes
+/// the result to [`Self::answer`].
 pub struct Search<'a> {
     polling: &'a mut Polling,
     head: &'a str,

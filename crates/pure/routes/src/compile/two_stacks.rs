@@ -7,7 +7,7 @@ use skep_model::routing::proxy::RoutedService;
 use super::tests::{follow, labels};
 use crate::Files;
 
-/// What a middleware of a generated stack can be. Each gives a visitor another answer.
+/// The options of the middlewares that generated stacks define. Each gives a visitor another answer.
 const MIDDLEWARES: [&str; 6] = [
     "basicauth.users=ada:{SHA}x",
     "ipallowlist.sourcerange=10.0.0.0/8",
