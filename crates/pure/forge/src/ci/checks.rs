@@ -32,6 +32,9 @@ const EVENTS_OF_GITEA: [&str; 9] = [
 ];
 /// These services have the event next in the name of a status, as in `ci/woodpecker/cron/cleanup`.
 const PREFIXES_OF_EVENTS: [&str; 2] = ["ci/woodpecker/", "continuous-integration/drone/"];
+/// Their events. Woodpecker can be told to leave the event out, and any other word is then a workflow's name.
+const EVENTS_AFTER_PREFIX: [&str; 9] =
+    [PUSH, "pr", "pull_request_closed", "pull_request_metadata", "tag", "release", "deployment", "cron", "manual"];
 
 pub(super) struct Check {
     pub(super) name: String,
@@ -111,7 +114,7 @@ impl<'a> Results<'a> {
         let of_push = self.pipeline_of_push();
         let is_of_other_run = |status: &Entry| {
             let pipeline = self.entries(List::Pipelines).iter().find(|it| Some(it.id) == status.pipeline_id);
-            let is_external = |pipeline: &Entry| pipeline.event.as_deref().is_none_or(|source| source == EXTERNAL);
+            let is_external = |pipeline: &Entry| pipeline.event().is_none_or(|source| source == EXTERNAL);
             pipeline.is_some_and(|it| !is_external(it) && of_push.is_none_or(|own| own.id != it.id))
         };
         let jobs = self.statuses(List::GitLabStatuses).filter(|job| self.is_on_branch(job) && !is_of_other_run(job));
@@ -144,7 +147,7 @@ impl<'a> Results<'a> {
             let name = status.name();
             let after_prefix = PREFIXES_OF_EVENTS.iter().find_map(|prefix| name.strip_prefix(prefix));
             let event = match after_prefix {
-                Some(rest) => rest.split('/').next(),
+                Some(rest) => rest.split('/').next().filter(|word| EVENTS_AFTER_PREFIX.contains(word)),
                 None if list == List::GiteaStatuses => event_at_gitea(&name),
                 None => None,
             };
@@ -153,7 +156,7 @@ impl<'a> Results<'a> {
     }
 
     fn runs_of_push(&self, list: List) -> impl Iterator<Item = &Entry> {
-        self.entries(list).iter().filter(|run| run.event.as_deref() == Some(PUSH) && self.is_on_branch(run))
+        self.entries(list).iter().filter(|run| run.event() == Some(PUSH) && self.is_on_branch(run))
     }
 
     /// A commit that is pushed to the branch again gets another pipeline, which replaces the earlier pipeline.
@@ -184,7 +187,7 @@ fn is_of_actions(job: &Entry) -> bool {
 
 /// A pipeline in another project is no child. It counts only through its trigger job.
 fn child_of(bridge: &Entry) -> Option<&Entry> {
-    bridge.downstream_pipeline.as_deref().filter(|started| started.event.as_deref() == Some(CHILD))
+    bridge.downstream_pipeline.as_deref().filter(|started| started.event() == Some(CHILD))
 }
 
 fn event_at_gitea(name: &str) -> Option<&'static str> {

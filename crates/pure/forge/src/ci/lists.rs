@@ -58,7 +58,9 @@ pub(super) struct Entry {
     pub(super) workflow_id: Value,
     pub(super) app: Option<App>,
     #[serde(alias = "source")]
-    pub(super) event: Option<String>,
+    event: Option<String>,
+    /// At Forgejo, a scheduled run says so only here. Its `event` is the push that has registered the schedule.
+    trigger_event: Option<String>,
     #[serde(alias = "ref", alias = "prettyref")]
     pub(super) head_branch: Option<String>,
     pub(super) pipeline_id: Option<u64>,
@@ -117,6 +119,10 @@ impl Entry {
         let file = self.path.as_deref().and_then(|path| path.split('@').next()).or(self.workflow_id.as_str());
         let name = self.context.as_deref().or(self.name.as_deref()).or(file);
         name.map_or_else(|| format!("pipeline {}", self.id), str::to_owned)
+    }
+
+    pub(super) fn event(&self) -> Option<&str> {
+        self.trigger_event.as_deref().filter(|event| !event.is_empty()).or(self.event.as_deref())
     }
 
     pub(super) fn may_fail(&self) -> bool {

@@ -253,6 +253,7 @@ mod gitea {
             assert_eq!(gitea(&[(other, "failure"), ("ci/woodpecker/push/test", "success")], None), GREEN, "{other}");
         }
         assert_eq!(gitea(&[("jenkins (arm64)", "success")], None), GREEN);
+        assert_eq!(gitea(&[("ci/woodpecker/test", "failure")], None), failed("ci/woodpecker/test"));
         assert_eq!(gitea(&[("jenkins", "warning")], None), failed("jenkins"));
     }
 
@@ -267,7 +268,8 @@ mod gitea {
         assert_eq!(with_run(with(passed, "head_branch", "fix")), NO_CI);
         let of_forgejo = json!({"id": 4, "workflow_id": "ci.yaml", "event": "push", "prettyref": "main",
             "commit_sha": "c1", "status": "failure"});
-        assert_eq!(with_run(of_forgejo), failed("ci.yaml"));
+        assert_eq!(with_run(with(of_forgejo.clone(), "trigger_event", "push")), failed("ci.yaml"));
+        assert_eq!(with_run(with(of_forgejo, "trigger_event", "schedule")), NO_CI);
     }
 
     #[test]
