@@ -65,15 +65,24 @@ impl<'a> CiReader<'a> {
     }
 }
 
+/// A commit whose CI has not passed.
+pub struct Unpassed {
+    pub hold: CiHold,
+    /// True if the forge knows no run for it, as in a repository whose CI is still to be set up.
+    pub has_no_ci: bool,
+}
+
 /// Returns what holds the deploy of one commit of a branch, or `None` if its CI has passed.
 #[boxed]
-pub async fn ci_hold(role: &Role, requested: &GitDeployRequest, branch: &str, commit: &str) -> Option<CiHold> {
+pub async fn ci_hold(role: &Role, requested: &GitDeployRequest, branch: &str, commit: &str) -> Option<Unpassed> {
     let (mut polling, candidates) = (Polling::default(), [commit.to_owned()]);
     let mut search = polling.search(&candidates, true, now());
-    search.answer(CiReader::new(role, requested, branch).verdict(commit).await);
+    let verdict = CiReader::new(role, requested, branch).verdict(commit).await;
+    let has_no_ci = verdict == Ok(Verdict::Absent);
+    search.answer(verdict);
     match search.end(None) {
         Choice::Deploy(_) => None,
-        Choice::Wait(hold) => Some(hold),
+        Choice::Wait(hold) => Some(Unpassed { hold, has_no_ci }),
     }
 }
 
@@ -95,7 +104,7 @@ mod tests {
         });
         let address = GitAddress::parse(&format!("{}/ada/shop.git", server.url)).unwrap();
         let requested = GitDeployRequest { address, credentials: SecretBytes("t0ken\n".into()), ..Default::default() };
-        let hold = ci_hold(&Role::Admin, &requested, "main", "c1").await.unwrap();
+        let hold = ci_hold(&Role::Admin, &requested, "main", "c1").await.unwrap().hold;
         (hold.reason, skep_os::locked(&server.heads).iter().filter(|head| head.contains("Bearer t0ken\r")).count())
     }
 

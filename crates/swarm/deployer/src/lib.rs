@@ -45,6 +45,6 @@ pub use builds::Messages;
 pub use commit_statuses::send_commit_statuses;
 pub use deployer::{Author, Deployer, Host, Purpose, Ready};
 pub use follow::follow_branches;
-pub use forge::ci_hold;
+pub use forge::{Unpassed, ci_hold};
 pub use git_status::ask_to_look;
 pub use image_updates::update_images;

@@ -66,11 +66,15 @@ impl<'a> Shop<'a> {
         hash
     }
 
+    fn watch_command(&self, flags: &str) -> String {
+        let source = format!("--git {}/ada/shop.git#main --git-credentials-file ../token", self.gitea.url);
+        format!("{DEPLOY} -p shop {source} --watch {flags}")
+    }
+
     /// Runs `skep deploy --watch`, and returns its output.
     #[track_caller]
     fn watch(&self, flags: &str) -> String {
-        let source = format!("--git {}/ada/shop.git#main --git-credentials-file ../token", self.gitea.url);
-        self.project.exits(0, &format!("{DEPLOY} -p shop {source} --watch {flags}"))
+        self.project.exits(0, &self.watch_command(flags))
     }
 
     /// Returns all statuses that skep has sent for a commit, the oldest first.
@@ -154,6 +158,12 @@ fn a_push_is_deployed_with_its_submodule_and_lfs_files_and_gets_a_status() {
 fn a_red_ci_holds_a_deploy_and_a_forge_that_is_down_holds_only_one_that_waits() {
     let Some(shell) = swarm(1, 0) else { return };
     let shop = Shop::new(&shell);
+    let red = shop.push();
+    for (state, reason) in [("pending", "its CI is still running"), ("failure", "its CI has failed: tests")] {
+        shop.report_ci(&red, state);
+        has(&shop.project.exits(1, &shop.watch_command("--wait-for-ci")), &["nothing was deployed", reason]);
+    }
+    assert_eq!(shell.sh("docker service ls -q").ok(), "");
     let first = shop.push();
     has(&shop.watch("--interval 1s --wait-for-ci"), &["only later commits wait for CI"]);
 

@@ -16,6 +16,7 @@ use skep_api::stack::{DeployReply, GitRequest, Webhook};
 use skep_deployer::{Purpose, Ready, ask_to_look, ci_hold};
 use skep_model::containers::secret::SecretBytes;
 use skep_model::deploys::stack::Origin;
+use skep_model::deploys::stack::forge::CiHold;
 use skep_model::deploys::stack::git::{DEFAULT_INTERVAL, GitAddress, GitDeployRequest, GitIdentity, GitSource};
 use skep_model::deploys::stack::plan::StackPlan;
 use skep_monitor::stacks::progress::unchanged;
@@ -133,8 +134,11 @@ async fn plan(
     headers: HeaderMap,
     OwnJson(request): OwnJson<GitRequest>,
 ) -> Result<Json<StackPlan>> {
-    let Asked { requested, .. } = asked(&admission, request, &query, &headers)?;
+    let Asked { requested, waits_for_ci, .. } = asked(&admission, request, &query, &headers)?;
     let ready = prepare(&state, &admission, &name, &requested, &query, Purpose::Plan).await?;
+    if waits_for_ci {
+        check_ci(&state, &admission, &name, &requested, &ready).await?;
+    }
     plan_of(&state, &admission, ready, &query).await.map(Json)
 }
 
@@ -148,10 +152,7 @@ async fn deploy(
 ) -> Result<Json<DeployReply>> {
     let Asked { requested, following, waits_for_ci } = asked(&admission, request, &query, &headers)?;
     let ready = prepare(&state, &admission, &name, &requested, &query, Purpose::Deploy).await?;
-    let mut hold = None;
-    if waits_for_ci {
-        hold = ci_hold(&admission.caller().role, &requested, &ready.branch, &ready.commit).await;
-    }
+    let hold = if waits_for_ci { check_ci(&state, &admission, &name, &requested, &ready).await? } else { None };
     admission.check_again()?;
     let view = state.node().view()?;
     let (mut reply, files) = match (hold, revision_to_keep(&view, &name, &ready.commit)) {
@@ -186,6 +187,28 @@ async fn deploy(
         },
     )?;
     Ok(Json(reply))
+}
+
+/// Returns what holds the commit. A new stack has no release to keep meanwhile, so its deploy is refused, unless the
+/// commit has no CI to wait for.
+async fn check_ci(
+    state: &ServerState,
+    admission: &Admission,
+    stack: &str,
+    requested: &GitDeployRequest,
+    ready: &Ready,
+) -> Result<Option<CiHold>> {
+    let Some(unpassed) = ci_hold(&admission.caller().role, requested, &ready.branch, &ready.commit).await else {
+        return Ok(None);
+    };
+    if unpassed.has_no_ci || !state.node().view()?.revisions(stack).is_empty() {
+        return Ok(Some(unpassed.hold));
+    }
+    Err(ApiError::invalid(format!(
+        "nothing was deployed. {}\nRepeat this command when the commit has passed. To deploy it as it is, run the \
+         command once without --wait-for-ci",
+        unpassed.hold.sentence()
+    )))
 }
 
 /// Returns the revision that stays while a commit waits for CI. There is none for a new stack, which cannot follow a
