@@ -7,16 +7,27 @@ use skep_model::STACK_LABEL;
 use skep_model::routing::proxy::RoutedService;
 use skep_model::services::service::ServiceSpec;
 
+use crate::middleware_names::plain_name;
 use crate::options::Options;
-use crate::rule::{Rule, Scope};
+use crate::rule::{Rule, Scope, Subject};
 use crate::settings::Settings;
 use crate::{dialect, selection};
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Claims {
     places: BTreeSet<Place>,
     /// The kinds and names of its routers and Traefik services. Equal names are merged, or disable each other.
     names: BTreeSet<(&'static str, String)>,
+    routes: Vec<Route>,
+}
+
+struct Route {
+    rule: Rule,
+    port: u16,
+    /// The priority in its label, or else the length of its rule.
+    priority: i64,
+    /// The router's name, if it may take requests for any host by the mere length of its rule.
+    grasping: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +50,16 @@ pub fn names(spec: &ServiceSpec, label: &str, other: &ServiceSpec) -> bool {
     owner(spec) != owner(other) && spec.labels.get(label).is_some_and(|named| named == owner(other))
 }
 
+impl Route {
+    /// Returns a page on a host of the other route that both rules match.
+    fn common_page(&self, other: &Self) -> Option<String> {
+        let paths = [self.rule.prefixes(), other.rule.prefixes()].concat();
+        let mut pages = other.rule.hosts().flat_map(|host| paths.iter().map(move |path| Subject::of_page(host, path)));
+        let page = pages.find(|page| self.rule.matches(page) && other.rule.matches(page))?;
+        Some(format!("{}{}", page.host, page.path.trim_end_matches('/')))
+    }
+}
+
 impl Claims {
     pub fn of(spec: &ServiceSpec, settings: &Settings) -> Self {
         let service = RoutedService {
@@ -53,14 +74,26 @@ impl Claims {
         claims.names.extend(written.named("http.services").into_keys().map(|name| ("Traefik service", name)));
         claims.names.extend(written.named("tcp.routers").into_keys().map(|name| ("TCP router", name)));
         claims.names.extend(written.named("tcp.services").into_keys().map(|name| ("TCP service", name)));
-        for router in routers.into_values().chain(translated.named("http.routers").into_values()) {
-            claims.add(router, settings);
+        // A proxy's own routers are meant for all sites, and so is a redirect to HTTPS.
+        let redirects = written
+            .named("http.middlewares")
+            .into_iter()
+            .filter_map(|(name, mut options)| options.split().contains_key("redirectscheme").then_some(name));
+        let (redirects, is_proxy) = (BTreeSet::from_iter(redirects), selection::is_other_proxy(spec));
+        for (name, router) in routers {
+            let is_redirect = router.clone().words("middlewares").iter().any(|it| redirects.contains(&plain_name(it)));
+            claims.add(router, settings, (!is_proxy && !is_redirect).then_some(name));
+        }
+        for router in translated.named("http.routers").into_values() {
+            claims.add(router, settings, None);
         }
         claims
     }
 
-    fn add(&mut self, mut router: Options, settings: &Settings) {
-        let Some(rule) = router.text("rule").and_then(|text| Rule::parse(&text, Scope::Http).ok()) else { return };
+    /// `name` is set for a router that must leave other stacks their requests.
+    fn add(&mut self, mut router: Options, settings: &Settings, name: Option<String>) {
+        let text = router.text("rule").unwrap_or_default();
+        let Ok(rule) = Rule::parse(&text, Scope::Http) else { return };
         let priority = router.text("priority").unwrap_or_default();
         let entry_points = router.words("entrypoints");
         let ports = entry_points.iter().filter_map(|name| Some(settings.entry_point(name).ok()?.1.address.port()));
@@ -73,18 +106,32 @@ impl Claims {
                 priority: priority.clone(),
             });
         }
+        let given = priority.parse().ok().filter(|priority| *priority != 0);
+        let grasping = name.filter(|_| given.is_none() && !rule.requires_exact_host());
+        self.routes.push(Route { rule, port, priority: given.unwrap_or(text.len() as i64), grasping });
+    }
+
+    /// Returns a router without an exact host, and a page of the others that it would get.
+    pub fn grasp(&self, other: &Self) -> Option<(&str, String)> {
+        self.routes.iter().find_map(|own| {
+            let name = own.grasping.as_deref()?;
+            let mut outranked = other.routes.iter().filter(|it| it.port == own.port && it.priority <= own.priority);
+            outranked.find_map(|theirs| own.common_page(theirs)).map(|page| (name, page))
+        })
     }
 
     pub fn hosts(&self) -> impl Iterator<Item = &str> {
         self.places.iter().map(|place| place.host.as_str())
     }
 
-    /// A quick test that parses no rule. It is true whenever [`Self::clash`] would find something.
+    /// A quick test that parses no rule. It is true whenever [`Self::clash`] or [`Self::grasp`] would find something.
     pub fn may_clash_with(&self, other: &ServiceSpec) -> bool {
+        let is_grasping = self.routes.iter().any(|route| route.grasping.is_some());
         !other.mode.is_job()
             && selection::route_definitions(other).any(|(key, value)| {
                 let (key, value) = (key.to_lowercase(), value.to_lowercase());
-                self.places.iter().any(|place| value.contains(&place.host))
+                is_grasping
+                    || self.places.iter().any(|place| value.contains(&place.host))
                     || self.names.iter().any(|(_, name)| key.contains(name))
             })
     }

@@ -77,7 +77,7 @@ pub(crate) fn is_list_of_middlewares(key: &str) -> bool {
 }
 
 /// A middleware's name without its provider. Settings have hyphens for dots.
-fn plain_name(reference: &str) -> String {
+pub(crate) fn plain_name(reference: &str) -> String {
     reference.split('@').next().unwrap_or_default().trim().to_lowercase().replace('.', "-")
 }
 

@@ -195,8 +195,8 @@ impl Rule {
         })
     }
 
-    /// Returns each host with the shortest path at which the rule matches an ordinary request of any client.
-    pub fn front_pages(&self) -> Vec<(&str, &str)> {
+    /// Returns the root and the paths with which the rule's prefixes begin, the shortest first.
+    pub(crate) fn prefixes(&self) -> Vec<&str> {
         let mut paths = vec!["/"];
         for matcher in self.0.calls() {
             if let Matcher::Path(Pattern::Prefix(path) | Pattern::Segments(path)) = matcher
@@ -206,6 +206,12 @@ impl Rule {
             }
         }
         paths.sort_by_key(|path| path.len());
+        paths
+    }
+
+    /// Returns each host with the shortest path at which the rule matches an ordinary request of any client.
+    pub fn front_pages(&self) -> Vec<(&str, &str)> {
+        let paths = self.prefixes();
         let pages = self.hosts().filter_map(|host| {
             let path = paths.iter().find(|path| self.matches(&Subject::of_page(host, path)))?;
             Some((host.as_str(), *path))

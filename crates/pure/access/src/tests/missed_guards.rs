@@ -83,3 +83,23 @@ fn a_domain_is_taken_over_only_with_a_protection() {
     label(&mut guarded, &taking);
     swarm.deploy(ADMIN, guarded).unwrap();
 }
+
+#[test]
+fn a_router_without_a_host_takes_no_page_of_another_stack_by_the_length_of_its_rule() {
+    const RULE: &str = "traefik.http.routers.all.rule";
+    const ANY_HOST: &str = "HostRegexp(`{host:.+}`)";
+    let deploy = |labels: &[(&str, &str)]| {
+        let mut swarm = Swarm::new();
+        swarm.deploy(ADMIN, web("one", |spec| label(spec, &[("skep.http", "one.test")]))).unwrap();
+        swarm.deploy(ADMIN, web("two", |spec| label(spec, &[&[("traefik.enable", "true")], labels].concat())))
+    };
+    for (rule, page) in [(ANY_HOST, "one.test"), ("PathPrefix(`/grafana`)", "one.test/grafana")] {
+        let text = refusal(deploy(&[(RULE, rule)]));
+        assert!(text.contains(&format!("would take {page} from the service one_web")), "{text}");
+    }
+    deploy(&[(RULE, "PathPrefix(`/`)")]).unwrap();
+    deploy(&[(RULE, "HostRegexp(`{name:.+}.two.test`)")]).unwrap();
+    deploy(&[(RULE, ANY_HOST), ("traefik.http.routers.all.priority", "1")]).unwrap();
+    let redirect = ("traefik.http.middlewares.tls.redirectscheme.scheme", "https");
+    deploy(&[(RULE, ANY_HOST), ("traefik.http.routers.all.middlewares", "tls@docker"), redirect]).unwrap();
+}

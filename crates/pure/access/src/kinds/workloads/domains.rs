@@ -43,11 +43,17 @@ pub(crate) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
 fn refusal(spec: &ServiceSpec, wanted: &Claims, other: &ServiceSpec, held: &Claims) -> Option<String> {
     use skep_routes::claims::{names, owner};
 
-    let clash = wanted.clash(held)?;
     let (name, holder) = (&other.name, owner(other));
     if names(spec, SHARE_LABEL, other) || names(other, SHARE_LABEL, spec) {
         return None;
     }
+    let Some(clash) = wanted.clash(held) else {
+        let (router, page) = wanted.grasp(held)?;
+        return Some(format!(
+            "the router {router} names no exact host, and would take {page} from the service {name}. Add a Host to its \
+             rule, or the label traefik.http.routers.{router}.priority=1, which leaves other routes their requests"
+        ));
+    };
     match (names(spec, TAKE_LABEL, other), names(other, TAKE_LABEL, spec)) {
         (true, true) => Some(format!("{name} has taken {clash}: remove its label {TAKE_LABEL} first")),
         (true, false) if wanted.covers(held) => None,
