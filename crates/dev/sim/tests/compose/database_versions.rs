@@ -85,6 +85,17 @@ fn the_version_of_the_files_decides_unless_they_lag_behind_their_server() {
 }
 
 #[test]
+fn a_server_of_another_kind_is_refused_for_the_files_that_it_cannot_read() {
+    for (running, files, next, expected) in [
+        ("mariadb:11.4", "MARIADB_VERSION=11.4.2", "postgres:17", "from MariaDB or MySQL to PostgreSQL"),
+        ("postgres:17", "PG_MAJOR=17", "mongo:8", "from PostgreSQL to MongoDB"),
+    ] {
+        let refusal = submit(&mut deployed(running, files), next, false);
+        assert!(refusal.contains(expected) && refusal.contains("a new volume"), "{refusal}");
+    }
+}
+
+#[test]
 fn an_update_of_one_service_to_a_server_that_cannot_read_its_files_needs_the_label() {
     let mut swarm = deployed("mariadb:11.4", "MARIADB_VERSION=11.4.2");
     let mut update_to = |image: &str, labels: &[(&str, &str)]| {

@@ -25,6 +25,8 @@ pub(in crate::kinds) struct ImageChange<'a> {
     /// Both have the form of an image's variables.
     pub(in crate::kinds) of_data: &'a [String],
     pub(in crate::kinds) of_image: &'a [String],
+    /// The server that has run on these files, if it is of another kind, as PostgreSQL is to MariaDB.
+    other_server: Option<&'static str>,
 }
 
 /// Returns the facts about a pinned image, if a lookup of this request has had it.
@@ -83,7 +85,13 @@ impl<'a> ImageChange<'a> {
         if of_image.is_empty() {
             return Ok(None);
         }
-        let change = Self { spec, database, mount, of_data: &[], of_image };
+        let earlier = last.filter(|last| has_run(request.view, last, good)).and_then(|it| data_of(request.view, it));
+        let has_same_folder = |(earlier, its_mount): &(Database<'_>, HomedMount)| {
+            its_mount.name == mount.name && earlier.folders_in_volume().first() == database.folders_in_volume().first()
+        };
+        let other_server =
+            earlier.filter(has_same_folder).map(|(earlier, _)| earlier.name()).filter(|name| *name != database.name());
+        let change = Self { spec, database, mount, of_data: &[], of_image, other_server };
         let of_data = change.facts_of_data(request, last, good)?;
         Ok(Some(Self { of_data, ..change }))
     }
@@ -130,7 +138,12 @@ impl<'a> ImageChange<'a> {
     }
 
     pub(in crate::kinds) fn unsupported_step(&self) -> Option<UnsupportedStep> {
-        self.database.unsupported_step(self.of_data, self.of_image)
+        match self.other_server {
+            Some(from) => {
+                Some(UnsupportedStep::OtherProduct { from: from.to_owned(), to: self.database.name().to_owned() })
+            }
+            None => self.database.unsupported_step(self.of_data, self.of_image),
+        }
     }
 
     /// Returns what is wrong with a step, and the way on. `stack` is the stack that `skep deploy` manages, if any.
