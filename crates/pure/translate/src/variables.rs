@@ -23,7 +23,7 @@ use crate::source::local_variables;
 /// Limit of the secret values in all their uses together.
 const MAX_REVEALED_BYTES: usize = 8 << 20;
 
-/// Refuses a secret variable in a place that every role can read.
+/// Refuses a secret variable in a place that would store and show it as plain text.
 pub(crate) fn check_places(input: &Input<'_>) -> Result<()> {
     check_below(input, &input.project.root, &mut Vec::new())
 }
@@ -38,7 +38,7 @@ fn check_below<'a>(input: &Input<'_>, node: &'a Node, keys: &mut Vec<&'a str>) -
     }
     if let Some((_, name, _)) = node.as_str().and_then(split) {
         let message = format!(
-            "{name} is secret, and every role could read it here. Pass it under `environment` or `secrets`; \
+            "{name} is secret, but would be shown as plain text here. Pass it under `environment` or `secrets`; \
              a command with `sh -c` reads it as $${name}. After `skep env unset {name}` it can be set as a public one"
         );
         return Err(input.refuse(node, message));

@@ -195,10 +195,13 @@ pub fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
         ));
     }
     match LABELS.into_iter().find(|key| spec.labels.get(*key).is_some_and(|value| value != "off")) {
-        Some(key) if !has_mount_with_home(spec) => invalid(format!(
+        Some(key) if written_with_home(spec).next().is_none() => invalid(format!(
             "label {key} has no effect, because the service writes to no volume that has a home: mount a named local \
-             volume, with one replica or with {{{{.Task.Slot}}}} in its name, or list a folder of the host in the \
-             label {FOLDERS_LABEL}"
+             volume, or list a folder of the host in the label {FOLDERS_LABEL}"
+        )),
+        Some(key) if !has_mount_with_home(spec) => invalid(format!(
+            "several replicas would write to one volume, or to a copy of it on each node, which the label {key} cannot \
+             back up: keep one replica, or give each its own volume with {{{{.Task.Slot}}}} in the name"
         )),
         Some(_) | None => Ok(()),
     }
