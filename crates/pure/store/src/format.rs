@@ -107,6 +107,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("BackupRun.accepts_smaller", Needs::of_managers(Format::THIRD)),
         ("BackupRun.is_extra", Needs::of_managers(Format::THIRD)),
         ("BackupRun.is_local", Needs::of_managers(Format::FIFTH)),
+        ("BackupRun.is_of_operator", Needs::of_managers(Format::FIFTH)),
         ("BackupRun.slot", Needs::of_managers(Format::THIRD)),
         ("BackupTarget.is_schedule_off", Needs::of_managers(Format::FIFTH)),
         ("BackupTarget.was_empty", Needs::of_managers(Format::FIFTH)),

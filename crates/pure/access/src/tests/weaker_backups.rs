@@ -2,7 +2,7 @@
 
 use skep_model::data::backup::Protection;
 
-use super::backups::with_target;
+use super::backups::{back_up, with_target};
 use super::volumes::DATA;
 use super::*;
 use crate::ProtectionRequest;
@@ -34,6 +34,15 @@ fn an_operators_labels_weaken_no_backups() {
         assert!(reason.starts_with("only an admin may weaken backups") && reason.contains(loss), "{reason}");
         label(&mut swarm, ADMIN, key, value).unwrap();
         swarm.update(SHOP, "shop_web", |spec| spec.task.force_update += 1).unwrap();
+    }
+}
+
+#[test]
+fn an_operators_backup_is_marked_so_that_it_pushes_out_no_other() {
+    let mut swarm = with_target();
+    for (role, is_marked) in [(SHOP, true), (ADMIN, false)] {
+        let run = swarm.ask(role, &back_up(&[DATA])).unwrap().reply.id;
+        assert_eq!(swarm.run_named(&run).is_of_operator, is_marked, "{role}");
     }
 }
 

@@ -51,7 +51,7 @@ pub struct Details {
     /// Ids of earlier snapshots that have a later time, because a clock was wrong.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub supersedes: Vec<String>,
-    /// True if it was made for the sake of another volume or of a deploy. It pushes out none of the volume's own.
+    /// True if it was made for another volume, a deploy or an operator. It pushes out none of the volume's own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_extra: bool,
     /// The path of the host whose files it has, in place of a volume's.

@@ -8,7 +8,7 @@ use skep_model::data::backup::{BackupRun, MAX_VOLUMES_PER_RUN, SWARM_STATE, Targ
 use skep_model::data::volume::{Home, Volume};
 use skep_model::id::base36_25;
 use skep_model::resource::{Resource, Stored};
-use skep_store::{ObjectKey, View};
+use skep_store::{Format, ObjectKey, View};
 
 use super::backup_target;
 use crate::admitted::Admitted;
@@ -51,7 +51,8 @@ pub(crate) fn start(request: &Request<'_>, selection: &Selection, accepts_smalle
     let subject = list(&names);
     // The older format compares no sizes.
     let accepts_smaller = accepts_smaller && view.has_full_backups();
-    let run = BackupRun { accepts_smaller, ..BackupRun::new(Work::Backup(names), true) };
+    let is_of_operator = operator.is_some() && view.format() >= Format::FIFTH;
+    let run = BackupRun { accepts_smaller, is_of_operator, ..BackupRun::new(Work::Backup(names), true) };
     let mut admitted = create_run(request, "volume.backup", subject, run.clone())?;
     if view.backup_target(TargetSlot::Second).is_some() {
         let name = base36_25(!request.facts.id);

@@ -59,7 +59,8 @@ pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, names: &BTreeSet<Strin
         add(scene, run, name, part);
     }
     if names.contains(SWARM_STATE) || (!run.status.parts.is_empty() && !is_saving_state) {
-        let job = Job::SaveState { details: Details { is_extra: run.spec.is_extra, ..details(scene, SWARM_STATE) } };
+        let is_extra = run.spec.is_extra || run.spec.is_of_operator;
+        let job = Job::SaveState { details: Details { is_extra, ..details(scene, SWARM_STATE) } };
         add_on_manager(scene, run, SWARM_STATE, job);
     }
 }
@@ -121,6 +122,7 @@ fn volume_part(
     let (is_named, is_new_format) = (run.spec.work.volumes().contains(name), scene.view.has_full_backups());
     let mut labels = volume.map(|volume| volume.spec.labels.clone()).unwrap_or_default();
     scene.protection(name).into_iter().for_each(|policy| policy.write_into(&mut labels));
+    let is_extra = is_new_format && !run.spec.is_local && (run.spec.is_extra || !is_named);
     let mut details = Details {
         labels,
         stack_volumes: stack.as_ref().and_then(|stack| wanted.get(stack)).cloned().unwrap_or_default(),
@@ -128,7 +130,7 @@ fn volume_part(
         release: releases::release_of(scene, name),
         stack,
         companions: paused_group_members(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
-        is_extra: is_new_format && !run.spec.is_local && (run.spec.is_extra || !is_named),
+        is_extra: is_extra || run.spec.is_of_operator,
         folder,
         excluded: scene.protection(name).map(|policy| policy.excluded).unwrap_or_default(),
         ..details(scene, name)
@@ -140,7 +142,7 @@ fn volume_part(
     let commands = policies::commands(scene.view, scene.uses, name);
     let is_down =
         |service: &ServiceId| scene.view.tasks_of_service(service).all(|task| task.status.state != TaskState::Running);
-    let is_for_others = details.is_extra || run.spec.is_local;
+    let is_for_others = is_extra || run.spec.is_local;
     let method = match policies::method(scene.uses, name) {
         // The deploy may be the one that mends the database.
         Method::Hook { ref service, .. } if is_for_others && is_down(service) => {

@@ -36,6 +36,9 @@ pub struct BackupRun {
     /// True if it makes or restores local snapshots, and needs no target (ADR 0064).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_local: bool,
+    /// True if an operator has asked for it. Its snapshots push out none that the schedule or an admin has made.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_operator: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -248,6 +251,7 @@ impl BackupRun {
             accepts_smaller: false,
             is_extra: false,
             is_local: false,
+            is_of_operator: false,
         }
     }
 }
