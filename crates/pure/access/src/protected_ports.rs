@@ -116,6 +116,10 @@ impl<'a> PortJudge<'a> {
         self.protected(spec, |port| port.host_ip.is_none() && !on_purpose.contains(&port.target_port))
     }
 
+    pub(crate) fn possibly_guarded(&self, spec: &ServiceSpec) -> BTreeSet<u16> {
+        self.middlewares.possibly_guarded_ports(spec)
+    }
+
     /// Returns the protected ports of a live service that are open although no file has asked for that.
     pub fn open_by_accident(&self, view: &View, spec: &ServiceSpec) -> Vec<ProtectedPort> {
         self.open(spec, &open_on_purpose(view, spec))

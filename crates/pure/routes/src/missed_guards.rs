@@ -85,17 +85,25 @@ impl Middlewares {
 
     /// Returns the ports of the service's tasks to which a route with a known guard leads.
     pub fn guarded_ports(&self, spec: &ServiceSpec) -> BTreeSet<u16> {
+        self.ports_behind(spec, |site, router| {
+            let names = site.middlewares_of(router);
+            guards_of(router).next().is_some()
+                || site.names.misses(&[], &Vec::from_iter(names.iter().map(String::as_str)))
+        })
+    }
+
+    /// Also returns the ports behind a middleware that nobody defines, which may have been a guard.
+    pub fn possibly_guarded_ports(&self, spec: &ServiceSpec) -> BTreeSet<u16> {
+        self.ports_behind(spec, |site, router| site.has_guard(router))
+    }
+
+    fn ports_behind(&self, spec: &ServiceSpec, is_chosen: impl Fn(&Site<'_>, &Router) -> bool) -> BTreeSet<u16> {
         if !selection::may_have_routes(spec) {
             return BTreeSet::new();
         }
         let site = Site::new(self, spec);
-        let has_known_guard = |router: &&Router| {
-            let names = site.middlewares_of(router);
-            guards_of(router).next().is_some()
-                || site.names.misses(&[], &Vec::from_iter(names.iter().map(String::as_str)))
-        };
-        let guarded = site.config.routers.iter().filter(|router| router.owner == spec.name).filter(has_known_guard);
-        guarded.flat_map(|router| site.config.servers_of(router)).map(|server| server.port).collect()
+        let chosen = site.config.routers.iter().filter(|router| router.owner == spec.name && is_chosen(&site, router));
+        chosen.flat_map(|router| site.config.servers_of(router)).map(|server| server.port).collect()
     }
 
     /// Returns the first guard of the service that leaves a page open.

@@ -83,6 +83,35 @@ fn a_port_becomes_private_when_its_route_gets_a_password() {
 }
 
 #[test]
+fn a_deploy_keeps_a_password_that_was_set_by_hand_and_its_port_stays_private() {
+    const USERS: &str = "traefik.http.middlewares.login.basicauth.users";
+    let site = "ports: ['8080:80'], deploy: {labels: {skep.http: tool.test}}";
+    let mut owner = Owner::with(&[]);
+    deploy(&mut owner, site).unwrap();
+    let labels = [("skep.http.middlewares", "login"), (USERS, "ada:{SHA}x")];
+    edit(&mut owner, |spec| spec.labels.extend(labels.map(|(key, value)| (key.into(), value.into()))));
+    deploy(&mut owner, &format!("{site}, environment: [A=1]")).unwrap();
+    let service = owner.swarm.view().find_service(&format!("{STACK}_app")).unwrap();
+    assert!(service.spec.labels.contains_key(USERS));
+    assert_eq!(ports(&owner), "127.0.0.1:8080");
+}
+
+#[test]
+fn a_port_stays_private_while_its_route_names_a_middleware_that_is_gone() {
+    let site = |labels: &str| format!("ports: ['8080:80'], deploy: {{labels: {{skep.http: tool.test, {labels}}}}}");
+    let mut owner = Owner::with(&[]);
+    deploy(&mut owner, &site(LOGIN)).unwrap();
+    owner.save("compose.yaml", &file(&site("skep.http.middlewares: login")));
+    let _ = owner.try_deploy(Flags::default());
+    let revisions = owner.swarm.view().revisions(STACK);
+    let wanted = revisions.iter().find(|revision| revision.number == 2).unwrap();
+    let mut endpoints = wanted.content.services.values().flat_map(|entry| &entry.spec.endpoint);
+    assert!(endpoints.next().unwrap().ports[0].is_on_loopback());
+    deploy(&mut owner, &site("")).unwrap();
+    assert_eq!(ports(&owner), "*:8080");
+}
+
+#[test]
 fn a_port_that_is_open_already_raises_an_alert_until_the_file_names_an_address() {
     for (address, expected) in [("0.0.0.0", "*:5432"), ("127.0.0.1", "127.0.0.1:5432")] {
         let mut owner = Owner::with(&[]);

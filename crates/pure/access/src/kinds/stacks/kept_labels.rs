@@ -12,6 +12,17 @@ use skep_model::services::service::ServiceSpec;
 /// Each with the labels below it. The schedules of backups outlive a deploy in their own record.
 const KEPT: [&str; 3] = [HTTP_LABEL, "skep.domains", "skep.cron"];
 
+/// Whether the label defines a middleware that the service's `skep.http` uses. The route would fail without it.
+fn defines_own_middleware(spec: &ServiceSpec, key: &str) -> bool {
+    let defined = key.strip_prefix("traefik.http.middlewares.").and_then(|rest| rest.split('.').next());
+    let used = spec.labels.get("skep.http.middlewares").into_iter().flat_map(|list| list.split(','));
+    used.map(str::trim).any(|name| defined == name.split('@').next())
+}
+
+fn is_kept(spec: &ServiceSpec, key: &str) -> bool {
+    KEPT.iter().any(|kept| key.starts_with(kept)) || defines_own_middleware(spec, key)
+}
+
 fn in_file(entry: &StackService, key: &str) -> Option<String> {
     entry.declared_labels.get(key).cloned().unwrap_or_else(|| entry.spec.labels.get(key).cloned())
 }
@@ -23,7 +34,7 @@ pub(super) fn of_live(spec: &ServiceSpec, entries: &[&StackService]) -> BTreeMap
         let declared = in_file(written.or(entries.first())?, key);
         (declared.as_ref() != Some(value)).then(|| (key.clone(), declared))
     };
-    spec.labels.iter().filter(|(key, _)| KEPT.iter().any(|kept| key.starts_with(kept))).filter_map(by_hand).collect()
+    spec.labels.iter().filter(|(key, _)| is_kept(spec, key)).filter_map(by_hand).collect()
 }
 
 /// Copies the labels that stay from `base` to a file's entry. Returns a warning for each label that is not as one of
@@ -34,7 +45,7 @@ pub(super) fn keep(base: &StackService, entry: &mut StackService) -> Vec<String>
     for (key, declared) in &base.declared_labels {
         let Some(value) = base.spec.labels.get(key) else { continue };
         let asked_for = entry.spec.labels.get(key);
-        if asked_for == declared.as_ref() {
+        if asked_for == declared.as_ref() && is_kept(&entry.spec, key) {
             entry.spec.labels.insert(key.clone(), value.clone());
             entry.declared_labels.insert(key.clone(), declared.clone());
             warnings

@@ -25,8 +25,31 @@ fn has_same_numbers(one: &PortConfig, other: &PortConfig) -> bool {
     (one.published_port, one.target_port) == (other.published_port, other.target_port)
 }
 
+/// Keeps the ports private whose route names a middleware that is gone, such as one that another stack has lent.
+fn keep_private(present: &Present<'_>, content: &mut Content) {
+    let mut kept = Vec::new();
+    let judge = PortJudge::with_coming(present.view, content.services.values().map(|entry| &entry.spec).collect());
+    for (name, entry) in &content.services {
+        let live = present.live_spec(name).into_iter().flat_map(|live| &live.endpoint);
+        let private = Vec::from_iter(live.flat_map(|endpoint| &endpoint.ports).filter(|port| port.is_on_loopback()));
+        let opening = entry.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| {
+            let has_no_address = port.host_ip.is_none() && !entry.open_ports.contains(&port.target_port);
+            has_no_address && private.iter().any(|known| has_same_numbers(known, port))
+        });
+        let guarded = opening.filter(|port| judge.possibly_guarded(&entry.spec).contains(&port.target_port));
+        kept.extend(guarded.map(|port| (name.clone(), port.clone())));
+    }
+    drop(judge);
+    for (name, port) in kept {
+        if let Some(entry) = content.services.get_mut(&name) {
+            make_private(&mut entry.spec, &port);
+        }
+    }
+}
+
 /// Returns a remark on each port that was not private before.
 pub(super) fn close(present: &Present<'_>, content: &mut Content) -> Vec<String> {
+    keep_private(present, content);
     let (judge, mut remarks) = (PortJudge::of(present.view), Vec::new());
     for (name, found) in open_ports(present, content) {
         let live = present.live_spec(&name);
