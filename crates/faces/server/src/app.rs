@@ -31,7 +31,7 @@ use crate::route::{Forward, Need, Route};
 use crate::state::ServerState;
 use crate::stream::lapse::cut_off;
 use crate::stream::upgrade::InnerRequests;
-use crate::{gate, remote, router};
+use crate::{gate, remote, router, shown};
 
 /// The newest API version as header text.
 const NEWEST_TEXT: &str = "1.55";
@@ -127,7 +127,13 @@ impl App {
                 self.serve_by_role(route, request, caller, peer).boxed().await?
             }
         };
-        Ok(if is_head { without_body(response) } else { converted(response, conversion).await })
+        if is_head {
+            return Ok(without_body(response));
+        }
+        // The manager does this, because the container's own node may be a worker, which knows no services.
+        let view = if route.shows_container { self.state.node().view().ok() } else { None };
+        let hiding = view.map(|view| move |answer: &mut serde_json::Value| shown::hide_later_secrets(&view, answer));
+        Ok(converted(converted(response, hiding).await, conversion).await)
     }
 
     fn inner_requests(&self, peer: String) -> InnerRequests {

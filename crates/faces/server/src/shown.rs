@@ -1,13 +1,12 @@
 //! Shows Docker's objects to a role: without the values of other stacks' variables, and without those that have become
 //! secret since. Answers that another node may give are redacted by their routes instead.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 use serde_json::Value;
+use skep_access::redact::secret_names;
 use skep_api::redact;
-use skep_model::deploys::stack::variables::name_at;
 use skep_model::services::service::ServiceSpec;
+use skep_store::View;
 
 /// An object as a caller gets it. Most need no change, and are encoded directly.
 #[derive(Serialize)]
@@ -25,8 +24,7 @@ impl<T: Serialize> Shown<T> {
 
     /// Hides the variables that the `present` spec has as secrets in an older task spec, which is at the JSON pointer.
     pub(crate) fn without_secrets_of(self, present: Option<&ServiceSpec>, older: &str) -> Self {
-        let secrets = present.into_iter().flat_map(|spec| &spec.task.container.secrets);
-        let names = BTreeSet::from_iter(secrets.filter_map(|used| name_at(&used.file.name)));
+        let names = present.map(secret_names).unwrap_or_default();
         if names.is_empty() {
             return self;
         }
@@ -44,5 +42,15 @@ impl<T: Serialize> Shown<T> {
         };
         change(&mut value);
         Self::Redacted(value)
+    }
+}
+
+/// Hides the variables of a task's container that its service has made secret since.
+pub(crate) fn hide_later_secrets(view: &View, container: &mut Value) {
+    let service = container["Config"]["Labels"]["com.docker.swarm.service.id"].as_str();
+    let Some(service) = service.and_then(|id| view.service(&id.parse().ok()?)) else { return };
+    let names = secret_names(&service.spec);
+    if let Some(list) = container.pointer_mut("/Config/Env") {
+        redact::variables(list, |name| names.contains(name));
     }
 }

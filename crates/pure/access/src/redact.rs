@@ -1,11 +1,16 @@
-//! Hides from non-admins the error texts that could reveal the settings of skep's reverse proxy.
+//! Says what answers must hide: the variables that have become secret, and from non-admins the error texts that could
+//! reveal the settings of skep's reverse proxy.
 //!
 //! For example, the settings can name a hook that creates DNS records for ACME challenges. The hook's URL may hold a
 //! token, and its output may hold anything.
 
+use std::collections::BTreeSet;
+
+use skep_model::deploys::stack::variables::name_at;
 use skep_model::monitoring::explain::Explanation;
 use skep_model::routing::certificate::{Certificate, is_public_reason};
 use skep_model::routing::proxy::ProxyStatus;
+use skep_model::services::service::ServiceSpec;
 use skep_store::View;
 
 const HIDDEN: &str = "only an admin may see the reason";
@@ -33,4 +38,9 @@ pub fn explanation(explanation: &mut Explanation, view: &View) {
 
 fn is_private(failure: &str) -> bool {
     !failure.is_empty() && !is_public_reason(failure)
+}
+
+/// Returns the names of a service's secret variables, which its earlier specs and containers must not show either.
+pub fn secret_names(spec: &ServiceSpec) -> BTreeSet<&str> {
+    spec.task.container.secrets.iter().filter_map(|used| name_at(&used.file.name)).collect()
 }

@@ -99,7 +99,8 @@ fn a_secret_variable_reaches_its_tasks_and_nobody_else() {
     let shop = shop(&shell);
     let token = shell.sh("skep token create ci --role operator:shop").ok();
     let operator = format!("SSL_CERT_FILE=../ca.pem SKEP_URL=https://$NODE1 SKEP_TOKEN={token} $SKEP_CLIENT_BIN");
-    let mut shown = shop.exits(0, &format!("echo hunter1 | {operator} env set --secret PASSWORD; {DEPLOY}"));
+    shop.exits(0, &format!("skep env set PASSWORD=hunter0; {DEPLOY}"));
+    let mut shown = shop.exits(0, &format!("echo hunter1 | {operator} env set --secret PASSWORD"));
     shown += &shop.exits(0, &format!("{operator} env set {}", "'PASSWORD=hunter2 $a {{b}}'"));
     assert_eq!(expanded(&shop, "$URL"), "db://app:hunter2 $a {{b}}@db");
     assert_eq!(shop.sh("skep run -e URL=mine web sh -c 'echo $URL $PASSWORD'").ok(), "mine hunter2 $a {{b}}");
@@ -108,7 +109,7 @@ fn a_secret_variable_reaches_its_tasks_and_nobody_else() {
     shown += &shop.exits(
         0,
         "skep env ls; skep timeline; skep stack diff; docker service inspect shop_web
-        docker inspect $(docker ps -q -f name=shop_web.1) $(docker service ps -q shop_web)",
+        docker inspect $(docker ps -aq -f name=shop_web.1) $(docker service ps -q shop_web)",
     );
     has(&shown, &["PASSWORD is secret", "(secret)"]);
     assert!(!shown.contains("hunter"), "{shown}");

@@ -284,6 +284,16 @@ fn an_env_file_stands_for_dot_env_everywhere_and_never_falls_back_to_it() {
 }
 
 #[test]
+fn dockers_rollback_does_not_show_a_variable_that_has_become_secret() {
+    let mut owner = after_two_releases(WEB);
+    owner.change_variable("API_KEY", NEW, VariableChange { secret: true, ..VariableChange::default() });
+    let service = owner.swarm.view().find_service(&format!("{STACK}_web")).unwrap();
+    let rollback = Intent::RollBackService { reference: service.id.to_string(), version: service.meta.version };
+    let refusal = format!("{:?}", owner.write(&rollback).map(drop));
+    assert!(refusal.contains("API_KEY has become secret"), "{refusal}");
+}
+
+#[test]
 fn a_variable_that_has_become_secret_stays_so_through_a_rollback() {
     for (consent, expected) in [(Consent::default(), NEW), (giving_up("API_KEY"), OLD)] {
         let mut owner = after_two_releases(WEB);

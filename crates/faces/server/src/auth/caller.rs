@@ -66,8 +66,9 @@ impl Caller {
             Credential::Socket => ("read-only socket".to_owned(), Role::ReadOnly, None, None),
             Credential::Token(text) => {
                 let found = token::find(&node.view()?, text, now());
-                let (name, token) =
-                    found.ok_or_else(|| ApiError::unauthorized("the token is unknown or has expired"))?;
+                let (name, token) = found.ok_or_else(|| {
+                    ApiError::unauthorized("the token is unknown or has expired, or its account has lost that role")
+                })?;
                 (format!("token {name}"), token.role, token.expires_at, None)
             }
             Credential::Session { cookie, csrf } => {

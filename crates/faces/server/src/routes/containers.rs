@@ -12,11 +12,10 @@ use skep_api::network::parse_mac;
 use skep_api::version::ApiVersion;
 use skep_engine::container::{ContainerRecord, CreateRequest, ListOptions, RemoveOptions, Status, UpdateRequest};
 use skep_model::Timestamp;
+use skep_model::admin::access::Role;
 use skep_model::labels::{self, Object};
 use skep_model::worker::sandbox::EndpointRequest;
 use skep_os::clock::now;
-
-use skep_model::admin::access::Role;
 
 use crate::convert;
 use crate::error::{ApiError, Result};
@@ -34,6 +33,7 @@ pub(crate) fn routes() -> Vec<Route> {
         post("/containers/prune", Need::Admin, prune),
         get("/containers/{id}/json", Need::Read, inspect)
             .forward(Forward::ToContainerNotTask)
+            .shows_container()
             .redact(without_values)
             .shape(skep_api::shape::container),
         get("/containers/{id}/{alias}/json", Need::Read, inspect_link)
