@@ -124,7 +124,8 @@ test("a branch gets a preview with a copy of the data", async () => {
 
 test("a push whose build fails shows the build's output", async () => {
   commit(`git switch -q main; sed -i 's/^volumes:/  tool: {build: .}\\n&/' compose.yaml
-    printf 'FROM busybox\\nRUN echo $((6 * 7)) errors; exit 1' >Dockerfile`);
+    docker tag busybox skep.internal/club/base
+    printf 'FROM skep.internal/club/base\\nRUN echo $((6 * 7)) errors; exit 1' >Dockerfile`);
   await openClub("Overview");
   await page.getByRole("button", { name: "Look now" }).click();
   await sees("cannot build tool");
