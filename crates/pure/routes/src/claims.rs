@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 
 use skep_model::STACK_LABEL;
+use skep_model::routing::certificate::LOCAL_ISSUER;
 use skep_model::routing::proxy::RoutedService;
 use skep_model::services::service::ServiceSpec;
 
 use crate::middleware_names::plain_name;
 use crate::options::Options;
 use crate::rule::{Rule, Scope, Subject};
-use crate::settings::Settings;
+use crate::settings::{DEFAULT, Settings};
 use crate::{dialect, selection};
 
 #[derive(Default)]
@@ -19,6 +20,8 @@ pub struct Claims {
     /// The kinds and names of its routers and Traefik services. Equal names are merged, or disable each other.
     names: BTreeSet<(&'static str, String)>,
     routes: Vec<Route>,
+    /// The certificate resolvers that its routers name.
+    resolvers: BTreeSet<String>,
 }
 
 struct Route {
@@ -26,8 +29,8 @@ struct Route {
     port: u16,
     /// The priority in its label, or else the length of its rule.
     priority: i64,
-    /// The router's name, if it may take requests for any host by the mere length of its rule.
-    grasping: Option<String>,
+    /// True if it is meant to win over others: by its label `priority`, or because it is for all sites.
+    may_outrank: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,18 +83,15 @@ impl Claims {
             .into_iter()
             .filter_map(|(name, mut options)| options.split().contains_key("redirectscheme").then_some(name));
         let (redirects, is_proxy) = (BTreeSet::from_iter(redirects), selection::is_other_proxy(spec));
-        for (name, router) in routers {
+        for router in routers.into_values().chain(translated.named("http.routers").into_values()) {
             let is_redirect = router.clone().words("middlewares").iter().any(|it| redirects.contains(&plain_name(it)));
-            claims.add(router, settings, (!is_proxy && !is_redirect).then_some(name));
-        }
-        for router in translated.named("http.routers").into_values() {
-            claims.add(router, settings, None);
+            claims.add(router, settings, is_proxy || is_redirect);
         }
         claims
     }
 
-    /// `name` is set for a router that must leave other stacks their requests.
-    fn add(&mut self, mut router: Options, settings: &Settings, name: Option<String>) {
+    /// With `may_be_for_all`, a rule without an exact host is meant for the sites of other stacks too.
+    fn add(&mut self, mut router: Options, settings: &Settings, may_be_for_all: bool) {
         let text = router.text("rule").unwrap_or_default();
         let Ok(rule) = Rule::parse(&text, Scope::Http) else { return };
         let priority = router.text("priority").unwrap_or_default();
@@ -107,31 +107,46 @@ impl Claims {
             });
         }
         let given = priority.parse().ok().filter(|priority| *priority != 0);
-        let grasping = name.filter(|_| given.is_none() && !rule.requires_exact_host());
-        self.routes.push(Route { rule, port, priority: given.unwrap_or(text.len() as i64), grasping });
+        let may_outrank = given.is_some() || (may_be_for_all && !rule.requires_exact_host());
+        self.routes.push(Route { rule, port, priority: given.unwrap_or(text.len() as i64), may_outrank });
+        let resolver = router.text("tls.certresolver").filter(|name| !name.is_empty());
+        self.resolvers.extend(resolver.map(|name| name.to_lowercase()));
     }
 
-    /// Returns a router without an exact host, and a page of the others that it would get.
-    pub fn grasp(&self, other: &Self) -> Option<(&str, String)> {
-        self.routes.iter().find_map(|own| {
-            let name = own.grasping.as_deref()?;
+    /// Returns a page of the others that one of these routes would get by the mere length of its rule.
+    pub fn page_taken_from(&self, other: &Self) -> Option<String> {
+        self.routes.iter().filter(|own| !own.may_outrank).find_map(|own| {
             let mut outranked = other.routes.iter().filter(|it| it.port == own.port && it.priority <= own.priority);
-            outranked.find_map(|theirs| own.common_page(theirs)).map(|page| (name, page))
+            outranked.find_map(|theirs| own.common_page(theirs))
         })
+    }
+
+    /// Returns a resolver that has no settings, and one with another authority that it may be meant for.
+    ///
+    /// Any other name without settings means `default`, because each stack that was written for Traefik has its own.
+    pub fn doubtful_resolver<'a>(&'a self, settings: &'a Settings) -> Option<(&'a str, &'a str)> {
+        let is_known = |name: &str| [DEFAULT, LOCAL_ISSUER].contains(&name) || settings.resolvers.contains_key(name);
+        let unknown = self.resolvers.iter().find(|name| !is_known(name))?;
+        let usual = settings.resolvers.get(DEFAULT).cloned().flatten().unwrap_or_default().directory;
+        let mut others = settings.resolvers.iter();
+        let (other, _) = others.find(|(_, resolver)| resolver.as_ref().is_some_and(|it| it.directory != usual))?;
+        Some((unknown, other))
     }
 
     pub fn hosts(&self) -> impl Iterator<Item = &str> {
         self.places.iter().map(|place| place.host.as_str())
     }
 
-    /// A quick test that parses no rule. It is true whenever [`Self::clash`] or [`Self::grasp`] would find something.
+    /// A quick test that parses no rule. It is true whenever [`Self::clash`] or [`Self::page_taken_from`] would find
+    /// something.
     pub fn may_clash_with(&self, other: &ServiceSpec) -> bool {
-        let is_grasping = self.routes.iter().any(|route| route.grasping.is_some());
+        let takes_any_host = self.routes.iter().any(|route| !route.may_outrank && !route.rule.requires_exact_host());
+        let hosts = Vec::from_iter(self.routes.iter().flat_map(|route| route.rule.hosts()));
         !other.mode.is_job()
             && selection::route_definitions(other).any(|(key, value)| {
                 let (key, value) = (key.to_lowercase(), value.to_lowercase());
-                is_grasping
-                    || self.places.iter().any(|place| value.contains(&place.host))
+                takes_any_host
+                    || hosts.iter().any(|host| value.contains(*host))
                     || self.names.iter().any(|(_, name)| key.contains(name))
             })
     }

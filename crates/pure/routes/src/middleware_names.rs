@@ -139,6 +139,31 @@ impl MiddlewareNames {
             ))
         })
     }
+
+    /// Returns a warning for each middleware that the service uses, and that only other stacks define.
+    pub fn borrowed_by(&self, spec: &ServiceSpec) -> Vec<String> {
+        let lists = spec.labels.iter().filter(|(key, _)| is_list_of_middlewares(key));
+        let used = BTreeSet::from_iter(lists.flat_map(|(_, list)| list.split(',')).map(plain_name));
+        let warnings = used.into_iter().filter_map(|text| {
+            let definitions = &self.0.get(&text)?.definitions;
+            if definitions.contains_key(&Place::of(spec)) || definitions.contains_key(&Place::Settings) {
+                return None;
+            }
+            let (lender, first) = definitions.first_key_value()?;
+            let mut others = definitions.iter().skip(1);
+            let rival = others.find(|(_, other)| !are_interchangeable(&first.options, &other.options));
+            let (service, lender) = (&spec.name, lender.describe());
+            Some(match rival {
+                None => format!("{service} uses the middleware {text} of {lender}, and answers 404 once that is gone"),
+                Some((rival, _)) => format!(
+                    "{service} will answer 404, because it uses the middleware {text}, which {lender} and {} define \
+                     differently. Define it in this stack",
+                    rival.describe()
+                ),
+            })
+        });
+        warnings.collect()
+    }
 }
 
 /// The middlewares that names mean in one stack.

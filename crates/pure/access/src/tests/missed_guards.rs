@@ -85,7 +85,7 @@ fn a_domain_is_taken_over_only_with_a_protection() {
 }
 
 #[test]
-fn a_router_without_a_host_takes_no_page_of_another_stack_by_the_length_of_its_rule() {
+fn a_route_takes_no_page_of_another_stack_by_the_length_of_its_rule() {
     const RULE: &str = "traefik.http.routers.all.rule";
     const ANY_HOST: &str = "HostRegexp(`{host:.+}`)";
     let deploy = |labels: &[(&str, &str)]| {
@@ -95,11 +95,49 @@ fn a_router_without_a_host_takes_no_page_of_another_stack_by_the_length_of_its_r
     };
     for (rule, page) in [(ANY_HOST, "one.test"), ("PathPrefix(`/grafana`)", "one.test/grafana")] {
         let text = refusal(deploy(&[(RULE, rule)]));
-        assert!(text.contains(&format!("would take {page} from the service one_web")), "{text}");
+        assert!(text.contains(&format!("{page} belongs to the service one_web")), "{text}");
     }
+    let path = ("skep.http", "one.test/api");
+    assert!(refusal(deploy(&[path])).contains("one.test/api belongs to the service one_web"));
+    deploy(&[path, ("skep.domains.share-with", "one")]).unwrap();
     deploy(&[(RULE, "PathPrefix(`/`)")]).unwrap();
     deploy(&[(RULE, "HostRegexp(`{name:.+}.two.test`)")]).unwrap();
     deploy(&[(RULE, ANY_HOST), ("traefik.http.routers.all.priority", "1")]).unwrap();
     let redirect = ("traefik.http.middlewares.tls.redirectscheme.scheme", "https");
     deploy(&[(RULE, ANY_HOST), ("traefik.http.routers.all.middlewares", "tls@docker"), redirect]).unwrap();
+}
+
+#[test]
+fn a_resolver_without_settings_means_the_default_only_while_there_is_one_authority() {
+    let site = |stack: &str, resolver: &str| {
+        let (rule, router) = (format!("Host(`{stack}.example.com`)"), format!("traefik.http.routers.{stack}"));
+        let (rule_key, resolver_key) = (format!("{router}.rule"), format!("{router}.tls.certresolver"));
+        web(stack, |spec| label(spec, &[("traefik.enable", "true"), (&rule_key, &rule), (&resolver_key, resolver)]))
+    };
+    let mut swarm = Swarm::new();
+    swarm.deploy(ADMIN, site("blog", "letsencrypt")).unwrap();
+    let authority =
+        ("certificatesresolvers.internal.acme.caserver".to_owned(), Some("https://ca.test/acme".to_owned()));
+    swarm.ask(ADMIN, &Intent::UpdateProxySettings([authority].into())).unwrap();
+    let text = refusal(swarm.deploy(ADMIN, site("wiki", "intrnal")));
+    assert!(text.contains("no certificate resolver intrnal") && text.contains("Name internal"), "{text}");
+    swarm.deploy(ADMIN, site("wiki", "internal")).unwrap();
+    swarm.deploy(ADMIN, site("shop", "default")).unwrap();
+    swarm.update(ADMIN, "blog_web", |spec| spec.task.force_update += 1).unwrap();
+}
+
+#[test]
+fn a_new_borrower_hears_whose_middleware_it_uses() {
+    let mut swarm = Swarm::new();
+    swarm.deploy(ADMIN, guarded_site("one", Some("ada"))).unwrap();
+    let warnings = swarm.deploy(ADMIN, guarded_site("borrower", None)).unwrap().reply.warnings.concat();
+    assert!(warnings.contains("uses the middleware login of the stack one"), "{warnings}");
+    let again = swarm.update(ADMIN, "borrower_web", |spec| spec.task.force_update += 1).unwrap();
+    assert!(!again.reply.warnings.concat().contains("middleware"));
+
+    let mut swarm = Swarm::new();
+    swarm.deploy(ADMIN, guarded_site("one", Some("ada"))).unwrap();
+    swarm.deploy(ADMIN, guarded_site("two", Some("bob"))).unwrap();
+    let warnings = swarm.deploy(ADMIN, guarded_site("borrower", None)).unwrap().reply.warnings.concat();
+    assert!(warnings.contains("the stack one and the stack two define differently"), "{warnings}");
 }

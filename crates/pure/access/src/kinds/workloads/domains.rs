@@ -1,5 +1,6 @@
-//! Refuses a service whose routes in skep's reverse proxy would take requests away from a service of another stack. An
-//! update is still accepted if the service had the same conflict before.
+//! Refuses a service whose routes in skep's reverse proxy would take requests away from a service of another stack, or
+//! order a certificate from an authority that was not meant. An update is still accepted if the service had the same
+//! fault before.
 
 use skep_model::STACK_LABEL;
 use skep_model::deploys::stack::Stack;
@@ -20,6 +21,19 @@ pub(crate) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     let settings = Settings::parse(&view.only::<ProxySettings>().0, &skep_routes::Files::new());
     let wanted = Claims::of(spec, &settings);
     let live = view.service_named(&spec.name).map(|service| &service.spec);
+    let doubt_in = |claims: &Claims| {
+        claims.doubtful_resolver(&settings).map(|(unknown, other)| {
+        format!(
+            "there is no certificate resolver {unknown}, and this swarm has several authorities. Name {other}, or name \
+             default if the domain may appear in a public certificate"
+        )
+    })
+    };
+    if let Some(text) = doubt_in(&wanted)
+        && live.and_then(|live| doubt_in(&Claims::of(live, &settings))).as_ref() != Some(&text)
+    {
+        return Err(Denied::BadRequest(text));
+    }
     let coming = view.all::<Stack>().filter_map(|stack| view.coming_revision(stack.name));
     let coming = coming.flat_map(|revision| revision.content.services.values().map(|entry| &entry.spec));
     for other in view.services().map(|service| &service.spec).chain(coming) {
@@ -48,10 +62,11 @@ fn refusal(spec: &ServiceSpec, wanted: &Claims, other: &ServiceSpec, held: &Clai
         return None;
     }
     let Some(clash) = wanted.clash(held) else {
-        let (router, page) = wanted.grasp(held)?;
+        let page = wanted.page_taken_from(held)?;
         return Some(format!(
-            "the router {router} names no exact host, and would take {page} from the service {name}. Add a Host to its \
-             rule, or the label traefik.http.routers.{router}.priority=1, which leaves other routes their requests"
+            "{page} belongs to the service {name}, and a route of {} would take it. Choose another domain, or add the \
+             label {SHARE_LABEL}={holder} if that is meant. A Traefik router without a Host can also get the priority 1",
+            spec.name
         ));
     };
     match (names(spec, TAKE_LABEL, other), names(other, TAKE_LABEL, spec)) {
