@@ -33,6 +33,26 @@ use crate::state::ServerState;
 #[derive(Clone)]
 pub(crate) struct PendingLine(pub(crate) String);
 
+/// Request extension: an attach gets the container's log in place of its streams.
+#[derive(Clone)]
+pub(crate) struct FromLog;
+
+fn only_listens(request: &Request) -> bool {
+    let query = Params::of(request.uri());
+    !query.flag("stdin") && (query.flag("stdout") || query.flag("stderr"))
+}
+
+/// Some log collectors attach to the containers of their host. The streams themselves may have output that is kept out
+/// of the log, and a reader who stalls would hold the program up.
+fn attach_to_log(state: &ServerState, route: &Route, request: &mut Request) -> Result<()> {
+    let on_this_host = state.engine().inspect(&object(route, request)?).ok();
+    let Some(container) = on_this_host.filter(|_| request.extensions().get::<OnNode>().is_none()) else {
+        return Err(ApiError::forbidden("this role attaches only to the containers of the host that it asks"));
+    };
+    request.extensions_mut().insert(FromLog);
+    remote::set_container(route, request, container.id.as_str())
+}
+
 /// Returns the request to serve. An operator's names the very container that was checked.
 pub(crate) async fn admit(
     state: &ServerState,
@@ -52,6 +72,9 @@ pub(crate) async fn admit(
             Ok(())
         }
         (_, Need::Admin) => Err(ApiError::forbidden("it needs the role admin")),
+        (Role::ReadOnly, Need::Container) if route.is_container_log && only_listens(&request) => {
+            attach_to_log(state, route, &mut request)
+        }
         (Role::ReadOnly, _) => Err(ApiError::forbidden("it needs the role operator or admin")),
         (Role::Operator(stacks), Need::Service | Need::Secret | Need::Config | Need::Network | Need::VolumeHome) => {
             is_for_admission = true;

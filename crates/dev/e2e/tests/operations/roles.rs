@@ -158,6 +158,15 @@ fn mounted_sockets_keep_their_roles_and_outlive_the_daemon() {
     let curl = "docker exec reader /usr/bin/curl -sS --unix-socket";
     shell.says(&format!("{curl} /docker.sock http://d/nodes"), "node1");
     shell.says(&format!("{curl} /docker.sock -X POST http://d/containers/reader/kill"), "may not POST");
+    shell.sh("docker run -d --name logged busybox sh -c 'echo a line; exec sleep 1d'").ok();
+    shell
+        .sh("docker run -d --name unlogged --log-driver none busybox sh -c 'while echo a dump; do sleep 1; done'")
+        .ok();
+    let attach =
+        |name: &str, query: &str| format!("{curl} /docker.sock -X POST 'http://d/containers/{name}/attach?{query}'");
+    shell.soon(&attach("logged", "stdout=1&logs=1"), "a line");
+    shell.says(&attach("logged", "stdout=1&stdin=1&stream=1"), "may not POST");
+    shell.says(&attach("unlogged", "stdout=1&stream=1"), "does not support reading");
     shell.lab.on(1, &["setpriv", "--reuid=65534", "stat", "-L", "/run/skep/readonly.sock"]).fails("denied");
     for _ in 0..2 {
         shell.lab.on(1, &["pkill", "-9", "-f", "^[^ ]+ daemon --"]).ok();

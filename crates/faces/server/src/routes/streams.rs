@@ -7,12 +7,13 @@ use futures_util::StreamExt;
 use skep_api::ApiVersion;
 use skep_api::time::parse_moment;
 use skep_engine::EventKind;
-use skep_engine::container::{AttachRequest, LogsRequest};
+use skep_engine::container::{AttachRequest, Attached, LogsRequest, OutputChunk};
 use skep_os::clock::now;
 
 use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path};
+use crate::gate::FromLog;
 use crate::route::{Forward, Need, Route, get, post};
 use crate::state::ServerState;
 use crate::stream::detach::DetachKeys;
@@ -24,7 +25,7 @@ use crate::stream::stdcopy::{self, Framing};
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/containers/{id}/logs", Need::Read, logs).forward(Forward::ToContainer).container_log(),
-        post("/containers/{id}/attach", Need::Container, attach).forward(Forward::ToContainer),
+        post("/containers/{id}/attach", Need::Container, attach).forward(Forward::ToContainer).container_log(),
         get("/containers/{id}/stats", Need::Read, stats).forward(Forward::ToContainer),
     ]
 }
@@ -82,7 +83,16 @@ async fn attach(
     };
     let record = state.engine().inspect(&id)?;
     let keys = DetachKeys::parse(query.text("detachKeys"))?;
-    let attached = state.engine().attach(&id, wanted).await?;
+    let attached = if request.extensions().get::<FromLog>().is_some() {
+        let AttachRequest { stdout, stderr, logs, stream: follow, .. } = wanted;
+        let tail = if logs { None } else { Some(0) };
+        let wanted = LogsRequest { stdout, stderr, follow, tail, ..LogsRequest::default() };
+        let lines = state.engine().logs(&id, wanted).await?;
+        let output = lines.map(|line| line.map(|line| OutputChunk { stream: line.stream, data: line.data }));
+        Attached { tty: record.tty(), stdin: None, output: output.boxed() }
+    } else {
+        state.engine().attach(&id, wanted).await?
+    };
     let keys = (attached.tty && attached.stdin.is_some()).then_some(keys);
     let engine = state.engine().clone();
     let detached = move || {
