@@ -3,9 +3,10 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use skep_access::redact::secret_names;
+use skep_access::redact::later_secret;
 use skep_api::redact;
 use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::TaskSpec;
 use skep_store::View;
 
 /// An object as a caller gets it. Most need no change, and are encoded directly.
@@ -22,17 +23,12 @@ impl<T: Serialize> Shown<T> {
         if is_in_charge { Self::Whole(object) } else { Self::Whole(object).changed(redact::values) }
     }
 
-    /// Hides the variables that the `present` spec has as secrets in an older task spec, which is at the JSON pointer.
-    pub(crate) fn without_secrets_of(self, present: Option<&ServiceSpec>, older: &str) -> Self {
-        let names = present.map(secret_names).unwrap_or_default();
-        if names.is_empty() {
+    /// Hides the values of an older task spec, which is at the JSON pointer, if one of them has become secret.
+    pub(crate) fn without_later_secrets(self, specs: Option<(&TaskSpec, &ServiceSpec)>, pointer: &str) -> Self {
+        if specs.and_then(|(older, present)| later_secret(older, present)).is_none() {
             return self;
         }
-        self.changed(|object| {
-            if let Some(list) = object.pointer_mut(&format!("{older}/ContainerSpec/Env")) {
-                redact::variables(list, |name| names.contains(name));
-            }
-        })
+        self.changed(|object| object.pointer_mut(pointer).into_iter().for_each(redact::values))
     }
 
     fn changed(self, change: impl FnOnce(&mut Value)) -> Self {
@@ -45,12 +41,11 @@ impl<T: Serialize> Shown<T> {
     }
 }
 
-/// Hides the variables of a task's container that its service has made secret since.
+/// Hides the values of a task's container, if one of them has become secret.
 pub(crate) fn hide_later_secrets(view: &View, container: &mut Value) {
-    let service = container["Config"]["Labels"]["com.docker.swarm.service.id"].as_str();
-    let Some(service) = service.and_then(|id| view.service(&id.parse().ok()?)) else { return };
-    let names = secret_names(&service.spec);
-    if let Some(list) = container.pointer_mut("/Config/Env") {
-        redact::variables(list, |name| names.contains(name));
+    let id = container["Config"]["Labels"]["com.docker.swarm.task.id"].as_str();
+    let task = id.and_then(|id| view.task(&id.parse().ok()?));
+    if task.and_then(|task| later_secret(&task.spec, &view.service(&task.service_id)?.spec)).is_some() {
+        redact::values(container);
     }
 }

@@ -4,13 +4,12 @@
 //! For example, the settings can name a hook that creates DNS records for ACME challenges. The hook's URL may hold a
 //! token, and its output may hold anything.
 
-use std::collections::BTreeSet;
-
 use skep_model::deploys::stack::variables::name_at;
 use skep_model::monitoring::explain::Explanation;
 use skep_model::routing::certificate::{Certificate, is_public_reason};
 use skep_model::routing::proxy::ProxyStatus;
 use skep_model::services::service::ServiceSpec;
+use skep_model::services::task::TaskSpec;
 use skep_store::View;
 
 const HIDDEN: &str = "only an admin may see the reason";
@@ -40,7 +39,9 @@ fn is_private(failure: &str) -> bool {
     !failure.is_empty() && !is_public_reason(failure)
 }
 
-/// Returns the names of a service's secret variables, which its earlier specs and containers must not show either.
-pub fn secret_names(spec: &ServiceSpec) -> BTreeSet<&str> {
-    spec.task.container.secrets.iter().filter_map(|used| name_at(&used.file.name)).collect()
+/// Returns a variable of an older spec that the service has made secret since. Its value may also stand in that spec's
+/// command or health check.
+pub fn later_secret<'a>(older: &TaskSpec, present: &'a ServiceSpec) -> Option<&'a str> {
+    let mut secret = present.task.container.secrets.iter().filter_map(|used| name_at(&used.file.name));
+    secret.find(|name| older.container.env.iter().any(|line| line.split_once('=').is_some_and(|(own, _)| own == *name)))
 }

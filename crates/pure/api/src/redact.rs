@@ -60,7 +60,7 @@ pub fn values(object: &mut Value) {
             for (key, member) in members {
                 match key.as_str() {
                     "Labels" | "Network" => {}
-                    "Env" => variables(member, |_| true),
+                    "Env" => variables(member),
                     "Args" | "Cmd" | "Command" | "CreatedBy" | "Entrypoint" | "Options" | "DriverOpts" => hide(member),
                     "LogConfig" => member.get_mut("Config").into_iter().for_each(hide),
                     // The first word is the kind of the health check.
@@ -75,12 +75,10 @@ pub fn values(object: &mut Value) {
     }
 }
 
-/// Hides the values of some variables in a list of `NAME=value`.
-pub fn variables(list: &mut Value, is_hidden: impl Fn(&str) -> bool) {
+/// Hides the values of a list of `NAME=value`.
+fn variables(list: &mut Value) {
     for line in list.as_array_mut().into_iter().flatten() {
-        if let Some((name, _)) = line.as_str().and_then(|line| line.split_once('='))
-            && is_hidden(name)
-        {
+        if let Some((name, _)) = line.as_str().and_then(|line| line.split_once('=')) {
             *line = format!("{name}={HIDDEN}").into();
         }
     }

@@ -99,7 +99,14 @@ fn a_secret_variable_reaches_its_tasks_and_nobody_else() {
     let shop = shop(&shell);
     let token = shell.sh("skep token create ci --role operator:shop").ok();
     let operator = format!("SSL_CERT_FILE=../ca.pem SKEP_URL=https://$NODE1 SKEP_TOKEN={token} $SKEP_CLIENT_BIN");
+    shop.edit(
+        "compose.yaml",
+        "    environment: {URL",
+        "    command: sh -c 'exec httpd -f -r $PASSWORD'\n    environment: {URL",
+    );
     shop.exits(0, &format!("skep env set PASSWORD=hunter0; {DEPLOY}"));
+    shop.edit("compose.yaml", "-r $PASSWORD", "");
+    shop.deploy(0);
     let mut shown = shop.exits(0, &format!("echo hunter1 | {operator} env set --secret PASSWORD"));
     shown += &shop.exits(0, &format!("{operator} env set {}", "'PASSWORD=hunter2 $a {{b}}'"));
     assert_eq!(expanded(&shop, "$URL"), "db://app:hunter2 $a {{b}}@db");

@@ -63,12 +63,14 @@ async fn list(State(state): State<ServerState>, admission: Admission, query: Par
     Ok(json_array(services.into_iter().map(move |service| {
         let mut out = to_docker(&view, &service);
         out.service_status = counted.then(|| status(&view, &service));
-        shown(out, &service.spec, &role)
+        shown(out, &service, &role)
     })))
 }
 
-fn shown(service: Service, spec: &model::ServiceSpec, role: &Role) -> Shown<Service> {
-    Shown::new(service, role.is_in_charge_of(&spec.labels)).without_secrets_of(Some(spec), "/PreviousSpec/TaskTemplate")
+fn shown(service: Service, stored: &model::Service, role: &Role) -> Shown<Service> {
+    let specs = stored.previous_spec.as_ref().map(|previous| (&previous.task, &stored.spec));
+    Shown::new(service, role.is_in_charge_of(&stored.spec.labels))
+        .without_later_secrets(specs, "/PreviousSpec/TaskTemplate")
 }
 
 /// Converts a service as Docker shows it: the ingress VIP comes first, and a node-local network has a VIP without an
@@ -192,7 +194,7 @@ async fn inspect(
     }
     let service = to_docker(&view, &stored);
     let service = if query.flag("insertDefaults") { service.with_defaults() } else { service };
-    Ok(Json(shown(service, &stored.spec, &admission.caller().role)))
+    Ok(Json(shown(service, &stored, &admission.caller().role)))
 }
 
 /// Returns a spec as it would be stored, so that an editor can show mistyped keys before it deploys.

@@ -112,8 +112,8 @@ async fn inspect(
 fn to_docker(view: &View, task: &skep_model::services::task::Task, role: &Role) -> Shown<Task> {
     let network = |id: &skep_model::NetworkId| view.network(id).map(AsRef::as_ref);
     let whole = Task { status: shown_status(view, task).as_ref().into(), ..Task::from_model(task, network) };
-    let present = view.service(&task.service_id).map(|service| &service.spec);
-    Shown::new(whole, role.is_in_charge_of(&task.service_labels)).without_secrets_of(present, "/Spec")
+    let specs = view.service(&task.service_id).map(|service| (&*task.spec, &service.spec));
+    Shown::new(whole, role.is_in_charge_of(&task.service_labels)).without_later_secrets(specs, "/Spec")
 }
 
 async fn logs(

@@ -18,7 +18,7 @@ use crate::kinds::cluster::quotas;
 use crate::kinds::identities::accounts::has_operator;
 use crate::kinds::storage::two_copies;
 use crate::operator::{Operator, labelled_objects};
-use crate::redact::secret_names;
+use crate::redact::later_secret;
 use crate::request::Request;
 
 pub(crate) fn on_request(request: &Request<'_>, reference: &str, version: u64) -> Result<Admitted> {
@@ -31,9 +31,7 @@ pub(crate) fn on_request(request: &Request<'_>, reference: &str, version: u64) -
     if service.spec.mode.is_job() {
         return Err(Denied::Invalid("a job cannot be rolled back".into()));
     }
-    let secret = secret_names(&service.spec);
-    let mut plain = previous.task.container.env.iter().filter_map(|line| Some(line.split_once('=')?.0));
-    if let Some(name) = plain.find(|name| secret.contains(name)) {
+    if let Some(name) = later_secret(&previous.task, &service.spec) {
         return Err(Denied::BadRequest(format!(
             "{name} has become secret, and this rollback would show it again. `skep rollback` keeps it secret"
         )));
