@@ -57,12 +57,28 @@ impl Name {
         self.definitions.get(place).or_else(|| self.definitions.values().next())
     }
 
+    /// Returns two stacks whose definitions differ, so that nobody can borrow the name.
+    fn rivals(&self) -> Option<(&Place, &Place)> {
+        let mut in_labels = self.definitions.iter().filter(|(place, _)| **place != Place::Settings);
+        let (one, first) = in_labels.next()?;
+        let (other, _) = in_labels.find(|(_, other)| !are_interchangeable(&first.options, &other.options))?;
+        Some((one, other))
+    }
+
     /// Returns a place that would get a definition in labels from elsewhere.
     fn borrower(&self) -> Option<&Place> {
         let in_settings = self.definitions.contains_key(&Place::Settings);
         let users = if in_settings { &self.users_of_labels } else { &self.users };
         users.iter().find(|user| **user == Place::Settings || !self.definitions.contains_key(user))
     }
+}
+
+/// A service's use of another stack's middleware.
+#[derive(PartialEq, Eq)]
+pub struct Loan {
+    pub says: String,
+    /// True if several stacks define it differently, so that the route cannot work.
+    pub is_ambiguous: bool,
 }
 
 pub struct MiddlewareNames(BTreeMap<String, Name>);
@@ -124,7 +140,7 @@ impl MiddlewareNames {
             let (name, earlier) = (self.0.get(&plain_name(&text))?, before.0.get(&plain_name(&text))?);
             let borrower = name.borrower()?;
             let own_earlier = earlier.definitions.get(&place);
-            if own_earlier.is_some_and(|own| own.options == options) {
+            if earlier.rivals().is_some() || own_earlier.is_some_and(|own| own.options == options) {
                 return None;
             }
             // Labels go before the settings, so a stack that has the name already takes nothing from them.
@@ -140,29 +156,27 @@ impl MiddlewareNames {
         })
     }
 
-    /// Returns a warning for each middleware that the service uses, and that only other stacks define.
-    pub fn borrowed_by(&self, spec: &ServiceSpec) -> Vec<String> {
+    /// Returns the middlewares that the service uses, and that only other stacks define.
+    pub fn borrowed_by(&self, spec: &ServiceSpec) -> Vec<Loan> {
         let lists = spec.labels.iter().filter(|(key, _)| is_list_of_middlewares(key));
         let used = BTreeSet::from_iter(lists.flat_map(|(_, list)| list.split(',')).map(plain_name));
-        let warnings = used.into_iter().filter_map(|text| {
-            let definitions = &self.0.get(&text)?.definitions;
-            if definitions.contains_key(&Place::of(spec)) || definitions.contains_key(&Place::Settings) {
+        let loans = used.into_iter().filter_map(|text| {
+            let (name, service) = (self.0.get(&text)?, &spec.name);
+            if name.definitions.contains_key(&Place::of(spec)) || name.definitions.contains_key(&Place::Settings) {
                 return None;
             }
-            let (lender, first) = definitions.first_key_value()?;
-            let mut others = definitions.iter().skip(1);
-            let rival = others.find(|(_, other)| !are_interchangeable(&first.options, &other.options));
-            let (service, lender) = (&spec.name, lender.describe());
-            Some(match rival {
+            let lender = name.definitions.keys().next()?.describe();
+            let says = match name.rivals() {
                 None => format!("{service} uses the middleware {text} of {lender}, and answers 404 once that is gone"),
-                Some((rival, _)) => format!(
-                    "{service} will answer 404, because it uses the middleware {text}, which {lender} and {} define \
-                     differently. Define it in this stack",
+                Some((_, rival)) => format!(
+                    "{service} uses the middleware {text}, which {lender} and {} define differently. Define it in this \
+                     stack",
                     rival.describe()
                 ),
-            })
+            };
+            Some(Loan { says, is_ambiguous: name.rivals().is_some() })
         });
-        warnings.collect()
+        loans.collect()
     }
 }
 

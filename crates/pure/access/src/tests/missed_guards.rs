@@ -1,7 +1,7 @@
 //! Tests of refusing a service whose reverse proxy labels define a password or an allow-list but let requests bypass
 //! it. The crate `skep_routes` tests how such a gap is found.
 
-use skep_model::services::service::Mode;
+use skep_model::services::service::{EndpointSpec, Mode, PortConfig};
 
 use super::automation::label;
 use super::stacks::{deploying, refusal, shop, spec_in};
@@ -140,4 +140,34 @@ fn a_new_borrower_hears_whose_middleware_it_uses() {
     swarm.deploy(ADMIN, guarded_site("two", Some("bob"))).unwrap();
     let warnings = swarm.deploy(ADMIN, guarded_site("borrower", None)).unwrap().reply.warnings.concat();
     assert!(warnings.contains("the stack one and the stack two define differently"), "{warnings}");
+    swarm.update(ADMIN, "two_web", |spec| spec.labels = guarded_site("two", Some("eve")).labels).unwrap();
+    let labels = [("skep.http", "shop.test"), ("skep.http.middlewares", "login")];
+    let requested = shop(|requested| label(spec_in(requested, "shop_web"), &labels));
+    assert!(refusal(swarm.ask(ADMIN, &deploying(requested))).contains("define differently"));
+}
+
+#[test]
+fn another_proxy_does_not_switch_off_sites_that_it_cannot_serve() {
+    let traefik = |port: u16| {
+        web("edge", |spec| {
+            spec.task.container.image = "traefik:3".into();
+            let ports = vec![PortConfig { target_port: 80, published_port: port, ..PortConfig::default() }];
+            spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
+        })
+    };
+    let of_traefik = [("traefik.enable", "true"), ("traefik.http.routers.blog.rule", "Host(`blog.test`)")];
+    for (labels, port, is_refused) in
+        [(&of_traefik[..], 80, false), (&of_traefik[..], 8000, true), (&[("skep.http", "blog.test")], 80, true)]
+    {
+        let mut swarm = Swarm::new();
+        swarm.deploy(ADMIN, web("blog", |spec| label(spec, labels))).unwrap();
+        let result = swarm.deploy(ADMIN, traefik(port));
+        assert_eq!(result.is_err(), is_refused, "{labels:?} {port}");
+        if is_refused {
+            assert!(refusal(result).contains("blog_web would lose its domains"));
+            let choice = ("enabled".to_owned(), Some("false".to_owned()));
+            swarm.ask(ADMIN, &Intent::UpdateProxySettings([choice].into())).unwrap();
+            swarm.deploy(ADMIN, traefik(port)).unwrap();
+        }
+    }
 }

@@ -114,9 +114,11 @@ pub fn judge(view: &View, service: &Service, answers: &Answers, explanation: &mu
             explanation.add(findings);
         }
     }
-    explanation
-        .checked
-        .extend(verdict.iter().flat_map(|verdict| &verdict.pages).map(|url| format!("the status of {url}")));
+    let pages = verdict.iter().flat_map(|verdict| &verdict.pages);
+    match super::routes::other_proxy(view, service) {
+        Some(proxy) => explanation.not_checked.push(format!("its domains, which are left to the service {proxy}")),
+        None => explanation.checked.extend(pages.map(|url| format!("the status of {url}"))),
+    }
 
     ways::judge(
         view,

@@ -77,6 +77,13 @@ fn hidden_by<'a>(config: &'a Config, router: &Router) -> Option<(String, &'a Rou
     })
 }
 
+/// Names the service that skep's proxy has left this service's routes to.
+pub(super) fn other_proxy(view: &View, service: &Service) -> Option<String> {
+    let routing = selection::may_have_routes(&service.spec).then(|| Routing::of(view))?;
+    let is_served = routing.services.get(&service.id).is_some_and(|routed| !routed.labels.is_empty());
+    if is_served { None } else { routing.ports.values().flatten().next().cloned() }
+}
+
 pub(super) fn findings(view: &View, service: &Service) -> Vec<Finding> {
     let (spec, name) = (&service.spec, &service.spec.name);
     let is_misplaced =

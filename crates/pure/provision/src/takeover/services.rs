@@ -50,7 +50,7 @@ struct Draft<'a> {
 pub(super) fn add_all(survey: &Survey, per_host: &BTreeSet<&str>, plan: &mut Plan) -> Result<(), ParseError> {
     let mut services = Vec::from_iter(&survey.services);
     // Another proxy must have its ports before the labels of other services start skep's own proxy.
-    services.sort_by_key(|&service| (service.endpoint.ports.is_empty(), !is_other_proxy(service), &service.spec.name));
+    services.sort_by_key(|&service| (!is_other_proxy(service), service.endpoint.ports.is_empty(), &service.spec.name));
     for service in services {
         let containers = Vec::from_iter(
             volumes::running(survey).filter(|(_, container)| container.service_id() == Some(&service.id)),

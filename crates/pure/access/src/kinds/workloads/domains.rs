@@ -5,16 +5,17 @@
 use skep_model::STACK_LABEL;
 use skep_model::deploys::stack::Stack;
 use skep_model::monitoring::verdict::{SHARE_LABEL, TAKE_LABEL};
-use skep_model::routing::proxy::ProxySettings;
+use skep_model::routing::proxy::{HTTP_LABEL, ProxySettings};
 use skep_model::services::service::ServiceSpec;
 use skep_routes::claims::Claims;
-use skep_routes::selection::may_have_routes;
+use skep_routes::selection::{is_other_proxy, may_have_routes};
 use skep_routes::settings::Settings;
 use skep_store::View;
 
 use crate::denied::{Denied, Result};
 
 pub(crate) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
+    check_other_proxy(view, spec)?;
     if !may_have_routes(spec) || spec.mode.is_job() {
         return Ok(());
     }
@@ -52,6 +53,31 @@ pub(crate) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// By default skep's proxy is off beside another. So the first other proxy must be able to serve the sites in its place.
+fn check_other_proxy(view: &View, spec: &ServiceSpec) -> Result<()> {
+    let live = || view.services().map(|service| &service.spec);
+    if !is_other_proxy(spec) || live().any(is_other_proxy) {
+        return Ok(());
+    }
+    let settings = Settings::parse(&view.only::<ProxySettings>().0, &skep_routes::Files::new());
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let is_on_host = spec.networks().iter().any(|network| network.target == "host");
+    let has_web_port = is_on_host || ports.any(|port| [80, 443].contains(&port.published_port));
+    let is_stranded = |site: &&ServiceSpec| {
+        site.labels.get(STACK_LABEL) != spec.labels.get(STACK_LABEL)
+            && (!has_web_port || site.labels.contains_key(HTTP_LABEL))
+            && Claims::of(site, &settings).hosts().next().is_some()
+    };
+    match live().filter(|site| settings.enabled.is_none() && may_have_routes(site)).find(is_stranded) {
+        Some(site) => Err(Denied::BadRequest(format!(
+            "{} is a proxy, so skep's own would switch off, and {} would lose its domains. Choose first: \
+             `skep settings set proxy.enabled=true` runs both, on different ports, and `=false` leaves all sites to {0}",
+            spec.name, site.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn refusal(spec: &ServiceSpec, wanted: &Claims, other: &ServiceSpec, held: &Claims) -> Option<String> {

@@ -40,9 +40,14 @@ pub(crate) fn enforce(view: &View, admitted: Admitted) -> Result<Admitted> {
         if let Some(text) = after.names().displaced_by(spec, before.names()) {
             return Err(Denied::BadRequest(text));
         }
-        let known = view.service_named(&spec.name).map(|live| before.names().borrowed_by(&live.spec));
-        let borrowed = after.names().borrowed_by(spec).into_iter();
-        warnings.extend(borrowed.filter(|text| known.as_ref().is_none_or(|known| !known.contains(text))));
+        let known =
+            view.service_named(&spec.name).map(|live| before.names().borrowed_by(&live.spec)).unwrap_or_default();
+        for loan in after.names().borrowed_by(spec).into_iter().filter(|loan| !known.contains(loan)) {
+            if loan.is_ambiguous && is_whole_stack {
+                return Err(Denied::BadRequest(loan.says));
+            }
+            warnings.push(loan.says);
+        }
         let mut givers = live().filter(|other| takes_domains(&settings, spec, other));
         if let Some(giver) = givers.find(|giver| !before.guarded_ports(giver).is_empty())
             && after.guarded_ports(spec).is_empty()
