@@ -76,7 +76,10 @@ fn a_second_stack_gets_a_domain_only_when_it_is_told_to_take_it() {
             &["shop.test belongs to the service shop_web"],
         );
     }
-    Project::new(&shell, "blog", &SHOP.replace("shop.test", "shop.test/blog")).deploy(0);
+    let blog = Project::new(&shell, "blog", &SHOP.replace("shop.test", "shop.test/blog"));
+    has(&blog.deploy(1), &["shop.test/blog belongs to the service shop_web"]);
+    blog.edit("compose.yaml", "skep.http:", "skep.domains.share-with: shop, skep.http:");
+    blog.deploy(0);
     let new = Project::new(&shell, "new", &SHOP.replace("skep.http:", "skep.domains.take-from: shop, skep.http:"));
     has(&new.exits(4, &format!("WORD=taken STATUS=404 {DEPLOY}")), &["was served before"]);
     shell.says("get shop.test", "hello");
