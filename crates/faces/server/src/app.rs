@@ -130,8 +130,12 @@ impl App {
         if is_head {
             return Ok(without_body(response));
         }
-        // The manager does this, because the container's own node may be a worker, which knows no services.
-        let view = if route.shows_container { self.state.node().view().ok() } else { None };
+        // The manager does this, because a container's own node may be a worker, which knows no services.
+        let view = if route.shows_containers {
+            self.state.node().view().ok().filter(shown::has_secret_variables)
+        } else {
+            None
+        };
         let hiding = view.map(|view| move |answer: &mut serde_json::Value| shown::hide_later_secrets(&view, answer));
         Ok(converted(converted(response, hiding).await, conversion).await)
     }

@@ -5,9 +5,12 @@ use serde::Serialize;
 use serde_json::Value;
 use skep_access::redact::later_secret;
 use skep_api::redact;
+use skep_model::deploys::stack::variables::name_at;
 use skep_model::services::service::ServiceSpec;
 use skep_model::services::task::TaskSpec;
 use skep_store::View;
+
+pub(crate) const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
 /// An object as a caller gets it. Most need no change, and are encoded directly.
 #[derive(Serialize)]
@@ -41,11 +44,29 @@ impl<T: Serialize> Shown<T> {
     }
 }
 
-/// Hides the values of a task's container, if one of them has become secret.
-pub(crate) fn hide_later_secrets(view: &View, container: &mut Value) {
-    let id = container["Config"]["Labels"]["com.docker.swarm.task.id"].as_str();
-    let task = id.and_then(|id| view.task(&id.parse().ok()?));
-    if task.and_then(|task| later_secret(&task.spec, &view.service(&task.service_id)?.spec)).is_some() {
-        redact::values(container);
+/// Whether any service has a secret variable. Without one, no container has a value that has become secret.
+pub(crate) fn has_secret_variables(view: &View) -> bool {
+    let mut secrets = view.services().flat_map(|service| &service.spec.task.container.secrets);
+    secrets.any(|used| name_at(&used.file.name).is_some())
+}
+
+/// Whether the task with this id has a value that has become secret.
+pub(crate) fn has_later_secret(view: &View, task_id: Option<&str>) -> bool {
+    let task = task_id.and_then(|id| view.task(&id.parse().ok()?));
+    task.and_then(|task| later_secret(&task.spec, &view.service(&task.service_id)?.spec)).is_some()
+}
+
+/// Hides the values of each such task's container in an answer.
+pub(crate) fn hide_later_secrets(view: &View, answer: &mut Value) {
+    if let Some(labels) = answer.get("Labels").or(answer.pointer("/Config/Labels")) {
+        if has_later_secret(view, labels[TASK_LABEL].as_str()) {
+            redact::values(answer);
+        }
+        return;
+    }
+    match answer {
+        Value::Array(items) => items.iter_mut().for_each(|item| hide_later_secrets(view, item)),
+        Value::Object(members) => members.values_mut().for_each(|member| hide_later_secrets(view, member)),
+        _ => {}
     }
 }

@@ -44,9 +44,14 @@ pub fn roll_back(view: &View, mut rollback: StackRollback) -> Result<StackRollba
         };
         let advise = |problem: Problem| {
             let flags = String::from_iter(kept.iter().map(|name| format!(" --give-up {name}")));
+            let advice = if kept.is_empty() {
+                String::new()
+            } else {
+                format!("\nTo return to their old values too, add:{flags}")
+            };
             Problem::new(format!(
                 "nothing was rolled back, because revision {} cannot be loaded with the present variables: \
-                 {problem}\nTo return to their old values too, add:{flags}",
+                 {problem}{advice}",
                 target.number
             ))
         };

@@ -105,6 +105,7 @@ fn a_secret_variable_reaches_its_tasks_and_nobody_else() {
         "    command: sh -c 'exec httpd -f -r $PASSWORD'\n    environment: {URL",
     );
     shop.exits(0, &format!("skep env set PASSWORD=hunter0; {DEPLOY}"));
+    shop.exits(0, "skep exec web true hunter0");
     shop.edit("compose.yaml", "-r $PASSWORD", "");
     shop.deploy(0);
     let mut shown = shop.exits(0, &format!("echo hunter1 | {operator} env set --secret PASSWORD"));
@@ -116,6 +117,7 @@ fn a_secret_variable_reaches_its_tasks_and_nobody_else() {
     shown += &shop.exits(
         0,
         "skep env ls; skep timeline; skep stack diff; docker service inspect shop_web
+        docker ps -a --no-trunc; docker events --since 1h --until 0s
         docker inspect $(docker ps -aq -f name=shop_web.1) $(docker service ps -q shop_web)",
     );
     has(&shown, &["PASSWORD is secret", "(secret)"]);

@@ -69,8 +69,8 @@ pub(crate) struct Route {
     pub(crate) redaction: Option<Redaction>,
     /// The response is the log of the container in the path, which an operator gets only for a stack of the role.
     pub(crate) is_container_log: bool,
-    /// The response has the variables of a container, some of which may have become secret.
-    pub(crate) shows_container: bool,
+    /// The response has the values of containers, some of which may have become secret.
+    pub(crate) shows_containers: bool,
     /// Converts the response for the client's API version.
     pub(crate) shape: fn(ApiVersion) -> Option<Conversion>,
     /// `None` for an upload that the handler passes on as it arrives.
@@ -114,7 +114,7 @@ impl Route {
             creates_exec: false,
             redaction: None,
             is_container_log: false,
-            shows_container: false,
+            shows_containers: false,
             shape: |_| None,
             max_body_bytes: Some(JSON_BYTES),
             #[cfg(test)]
@@ -148,8 +148,8 @@ impl Route {
         Self { is_container_log: true, ..self }
     }
 
-    pub(crate) fn shows_container(self) -> Self {
-        Self { shows_container: true, ..self }
+    pub(crate) fn shows_containers(self) -> Self {
+        Self { shows_containers: true, ..self }
     }
 
     pub(crate) fn redact(self, redaction: Redaction) -> Self {

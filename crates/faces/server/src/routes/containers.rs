@@ -28,12 +28,13 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/containers/json", Need::Read, list)
             .forward(Forward::ToNamedNode)
+            .shows_containers()
             .redact(skep_api::redact::foreign_values),
         post("/containers/create", Need::Admin, create).body(HOST_JSON_BYTES),
         post("/containers/prune", Need::Admin, prune),
         get("/containers/{id}/json", Need::Read, inspect)
             .forward(Forward::ToContainerNotTask)
-            .shows_container()
+            .shows_containers()
             .redact(without_values)
             .shape(skep_api::shape::container),
         get("/containers/{id}/{alias}/json", Need::Read, inspect_link)

@@ -17,7 +17,7 @@ use skep_engine::{EngineEvent, EventKind};
 use skep_model::Timestamp;
 use skep_model::admin::access::Role;
 use skep_model::monitoring::timeline::EntryKind;
-use skep_node::{EventFeed, EventsFrom, SwarmEvent};
+use skep_node::{EventFeed, EventsFrom, Node, SwarmEvent};
 use skep_os::clock::now;
 use tokio_stream::wrappers::BroadcastStream;
 
@@ -25,6 +25,7 @@ use crate::admission::Admission;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Need, Route, get};
+use crate::shown::{TASK_LABEL, has_later_secret};
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 
@@ -137,9 +138,9 @@ async fn events(
         Some(until) => end_after(events, until.since(now())).boxed(),
     };
     let has_sentences = query.flag("sentences");
-    let role = admission.caller().role;
+    let (role, node) = (admission.caller().role, state.node().clone());
     let body = stream::iter(past).chain(events).filter_map(move |mut message| {
-        hide_arguments(&mut message, &role);
+        hide_arguments(&mut message, &role, &node);
         if version >= TRIMMED {
             (message.status, message.id, message.from) = Default::default();
         }
@@ -156,9 +157,13 @@ async fn events(
     Ok(streamed(content_type, body, state.stop()))
 }
 
-/// Arguments often hold the values of secrets. As in `docker top`, only those who may open a shell there see them.
-fn hide_arguments(message: &mut Message, role: &Role) {
-    if role.is_in_charge_of(&message.actor.attributes) {
+/// Arguments often hold the values of secrets. As in `docker top`, only those who may open a shell there see them,
+/// and nobody does once a value of the task has become secret.
+fn hide_arguments(message: &mut Message, role: &Role, node: &Node) {
+    let task_id = message.actor.attributes.get(TASK_LABEL).map(String::as_str);
+    let has_later_secret = || node.view().is_ok_and(|view| has_later_secret(&view, task_id));
+    if !message.action.starts_with("exec_") || (role.is_in_charge_of(&message.actor.attributes) && !has_later_secret())
+    {
         return;
     }
     for text in [&mut message.action, &mut message.status].into_iter().filter(|text| text.starts_with("exec_")) {

@@ -31,7 +31,10 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/_ping", Need::Read, ping),
         get("/version", Need::Read, version),
         get("/info", Need::Read, info).redact(skep_api::redact::info).shape(skep_api::shape::info),
-        get("/system/df", Need::Read, disk_usage).forward(Forward::ToNamedNode).redact(skep_api::redact::disk_usage),
+        get("/system/df", Need::Read, disk_usage)
+            .forward(Forward::ToNamedNode)
+            .shows_containers()
+            .redact(skep_api::redact::disk_usage),
     ]
 }
 
