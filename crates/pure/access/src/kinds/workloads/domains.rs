@@ -55,7 +55,7 @@ pub(crate) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-/// By default skep's proxy is off beside another. So the first other proxy must be able to serve the sites in its place.
+/// Refuses the first other proxy if it cannot serve the sites of skep's own, which by default is off beside it.
 fn check_other_proxy(view: &View, spec: &ServiceSpec) -> Result<()> {
     let live = || view.services().map(|service| &service.spec);
     if !is_other_proxy(spec) || live().any(is_other_proxy) {
